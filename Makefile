@@ -17,7 +17,8 @@ demo: build       ## the main job end to end on real data; needs no root
 packages:         ## Debian packages that the tests use (needs root)
 	@bash scripts/packages.sh
 
-test: packages build ## every test
+test:             ## every test
+	@$(MAKE) --no-print-directory -j 2 packages build
 	@bash scripts/test.sh
 
 race:             ## the unit tests under the race detector
@@ -30,7 +31,7 @@ CHAOS_TIME ?= 1h
 chaos: packages   ## break a cluster in network namespaces for CHAOS_TIME (needs root)
 	CHAOS_TIME=$(CHAOS_TIME) $(GO) test -count=1 -timeout 0 -v -run TestLong ./e2e/chaos
 
-suites: build     ## pjdfstest, fsx and fsstress on a mount, from the folder ATOLL_SUITES (needs root)
+suites: build     ## pjdfstest, xfstests, LTP, PostgreSQL and a build by Go on a mount, from the folder ATOLL_SUITES (needs root)
 	@bash scripts/suites.sh
 
 lint:             ## gofmt, go vet, staticcheck

@@ -29,7 +29,9 @@ var formats = []struct{ title, file string }{
 	{"Databases: the index", "internal/medium/db/format.go"},
 	{"Databases: what DUMP gives", "internal/gateway/resp/dump.go"},
 	{"MiMei: files named by their contents", "internal/gateway/mimei/mac.go"},
+	{"MiMei: exports of media", "internal/gateway/mimei/stream.go"},
 	{"Wire: frames between members", "internal/wire/format.go"},
+	{"NBD: memory shared with clients", "internal/gateway/nbd/shared.go"},
 	{"Catalog: keys and values", "internal/catalog/format.go"},
 	{"Catalog: backups", "internal/catalog/backup.go"},
 }

@@ -42,6 +42,9 @@ var scenarios = []scenario{
 	{"repair", (*versionsBench).repair},
 	{"coding", (*versionsBench).coding},
 	{"redis", (*versionsBench).redis},
+	{"mimei", (*versionsBench).mimei},
+	{"keys", (*versionsBench).keys},
+	{"tree", (*versionsBench).tree},
 }
 
 // measureVersions runs the scenarios that only names and prints the table. Data

@@ -93,7 +93,14 @@ func (m *mounted) crash() {
 		_ = exec.Command("umount", "-l", dir).Run()
 		_ = os.Remove(dir)
 	}
-	eventually(m.s.t, "the stale loop device is free", func() bool { return loopBacking(m.at.Device) == "" })
+	awaitFree(m.s.t, m.at.Device, backing)
+}
+
+// awaitFree waits until a loop device is not that of a file any more. By then it may be
+// another test's, and a process that is just being started may have kept it for a moment.
+func awaitFree(t *testing.T, dev, backing string) {
+	t.Helper()
+	eventually(t, dev+" is free", func() bool { return backing == "" || !strings.HasPrefix(loopBacking(dev), backing) })
 }
 
 // loopBacking is the file behind a loop device, empty if there is none.
@@ -211,7 +218,8 @@ func filesystemCrash(t *testing.T, kind string) {
 				t.Errorf("round %d: synced file %d of %d is wrong: %d bytes, %v", round, i, synced, len(got), err)
 			}
 		}
-		run(t, "umount", m.dir)
+		// A process that is just being started holds what this one has open.
+		eventually(t, "umount", func() bool { return command(t, nil, "", "umount", m.dir).code == 0 })
 		fsck(t, kind, m.at.Device)
 		run(t, "mount", m.at.Device, m.dir)
 		for _, f := range glob(t, m.dir, "file*") {
@@ -228,11 +236,13 @@ func filesystemCrash(t *testing.T, kind string) {
 	if out := run(t, "fstrim", "-v", m.dir); !strings.Contains(out, "trimmed") {
 		t.Errorf("fstrim says %q", out)
 	}
+	backing := loopBacking(m.at.Device)
+	if backing == "" {
+		t.Errorf("%s has no file behind it", m.at.Device)
+	}
 	s.atoll("volume", "detach", m.volume)
 	m.at.PID = 0
-	if loopBacking(m.at.Device) != "" {
-		t.Errorf("%s is still there after detach", m.at.Device)
-	}
+	awaitFree(t, m.at.Device, backing)
 	s.atoll("volume", "check", m.volume, "--read")
 }
 

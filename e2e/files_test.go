@@ -40,6 +40,8 @@ func TestFilesWithoutMount(t *testing.T) {
 	want(s.atoll("fs", "ls", "photos:/pics", "-r"), "2024/b.jpg")
 	want(s.atoll("fs", "cat", "photos:/pics/*/*.txt"), "third")
 	want(s.atoll("fs", "du", "photos:/"), "14 MiB")
+	want(s.atoll("fs", "stats", "photos", "-n", "1", "--every", "100ms"), "lookup")
+	want(metrics(t, s, "atoll_files_ops_total"), `{name="photos",op="write"}`)
 	s.atoll("backup", "photos", "--name", "monday")
 	s.atoll("fs", "rm", "-r", "photos:/pics/2024")
 	if r := command(t, s.env, "piped", atollPath, "cp", "-", "photos:/pics/2023/a.jpg", "--server", s.socket()); r.code != 0 {

@@ -5,7 +5,10 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
+
+	"github.com/atollstore/atoll/internal/gateway/fuse"
 )
 
 // Programs that people trust their data to work on a mount, and find it again after
@@ -102,6 +105,23 @@ func TestMountByFstab(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if r := mount("remount,ro,noexec,nosuid,user_id=0"); r.code != 6 { // busy
+		t.Errorf("remounted to read only with a file open: %d, %s", r.code, r.err)
+	}
+	file.Close()
+	if r := mount("remount,ro,noexec,nosuid,user_id=0"); r.code != 0 {
+		t.Error(r.err)
+	}
+	if _, err := os.Create(filepath.Join(dir, "open")); !errors.Is(err, syscall.EROFS) {
+		t.Errorf("made a file where nobody may write: %v", err)
+	}
+	if r := mount("remount,rw,noexec,nosuid"); r.code != 0 {
+		t.Error(r.err)
+	}
+	file, err = os.Create(filepath.Join(dir, "open"))
+	if err != nil {
+		t.Fatal(err)
+	}
 	defer file.Close()
 	if r := s.try("umount", dir); r.code != 6 {
 		t.Errorf("unmounted with a file open: %d, %s", r.code, r.err)
@@ -117,6 +137,55 @@ func TestMountByFstab(t *testing.T) {
 	s.atoll("umount", dir)
 	if noexec() {
 		t.Error("still mounted")
+	}
+}
+
+// A machine without a server mounts by a process of its own, which goes on when the server
+// was away. Meanwhile nothing is written to the directory below.
+func TestClientMount(t *testing.T) {
+	needRoot(t)
+	s := startServer(t)
+	s.atoll("fs", "create", "photos")
+	dir := filepath.Join(s.dir, "m")
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	s.atoll("mount", "--client", "photos", dir)
+	defer func() { s.try("umount", "--force", dir) }()
+	file := filepath.Join(dir, "a")
+	write := func(text string) error { return os.WriteFile(file, []byte(text), 0o644) }
+	if err := write("one"); err != nil {
+		t.Fatal(err)
+	}
+	if got := s.atoll("fs", "cat", "photos:/a"); got != "one" {
+		t.Errorf("the server has %q", got)
+	}
+	if r := s.try("mount", "--client", "nothing", s.dir); r.code == 0 || !strings.Contains(r.err, "nothing") {
+		t.Errorf("mounted what there is not: %d, %s", r.code, r.err)
+	}
+
+	s.atoll("mount", "--client", "--remount", "--flags", "noexec", "photos", dir)
+	s.kill()
+	eventually(t, "an error", func() bool { return write("lost") != nil })
+	s.start()
+	eventually(t, "mounted again", func() bool { return write("two") == nil })
+	if flags, _ := fuse.Flags(dir); flags&syscall.MS_NOEXEC == 0 {
+		t.Error("its options are lost")
+	}
+	if got := s.atoll("fs", "cat", "photos:/a"); got != "two" {
+		t.Errorf("the server has %q", got)
+	}
+	// Neither the server nor its credential is needed to end it.
+	env := append(s.env, "ATOLL_RUNTIME_DIR="+filepath.Join(s.dir, "nothing"))
+	if r := command(t, env, "", atollPath, "umount", dir, "--server", "https://192.0.2.1:7400", "--token-file", "/nowhere"); r.code != 0 {
+		t.Errorf("unmounted without the credential: %d, %s", r.code, r.err)
+	}
+	if list, err := os.ReadDir(dir); err != nil || len(list) > 0 {
+		t.Errorf("below the mount there are %v, %v", list, err)
+	}
+	s.atoll("mount", "--client", "photos", dir)
+	if r := command(t, env, "", atollPath, "umount", dir); r.code != 0 {
+		t.Errorf("unmounted where no server runs: %d, %s", r.code, r.err)
 	}
 }
 

@@ -203,7 +203,7 @@ func (s *server) trash() {
 	before := s.contents("disk1")
 	versions := len(s.versions("disk1"))
 	r := s.try("volume", "rm", "disk1")
-	if r.code != 0 || !strings.Contains(r.out, "disk1 is in the trash") || !strings.Contains(r.err, "undo with: atoll volume trash restore ") {
+	if r.code != 0 || !strings.Contains(r.out, "disk1 is in the trash") || !strings.Contains(r.err, "undo with: atoll trash restore ") {
 		t.Fatalf("rm: %+v", r)
 	}
 	if r := s.try("volume", "info", "disk1"); r.code != 3 {

@@ -12,9 +12,33 @@ func (c *Client) Begin(dbsid string, timeout int) error {
 }
 
 // Commit makes the changes of a transaction, all or none. ErrConflict when others
-// changed what it has read or written.
-func (c *Client) Commit(dbsid string) error {
-	return tell(c, "Commit", dbsid)
+// changed what it has read or written. When an answer is lost, TxStatus tells by the id,
+// which is new each time, whether it was done.
+func (c *Client) Commit(dbsid string, id ...string) error {
+	return tell(c, "Commit", flat(id, dbsid)...)
+}
+
+// TxStatus reports whether a transaction was committed that Commit was given this id for.
+// If it was not it never will be: do it again under another id. So nobody needs to
+// guess when an answer was lost. Ids are remembered for a week.
+func (c *Client) TxStatus(dbsid, id string) (bool, error) {
+	return ask[bool](c, "TxStatus", dbsid, id)
+}
+
+// Blpop is Lpop of the first list that has an element, and waits for one if none has;
+// nil if none comes in time. In a transaction it does not wait.
+func (c *Client) Blpop(mmsid string, seconds int, keys ...string) (*Popped, error) {
+	return ask[*Popped](c, "Blpop", flat(keys, mmsid, seconds)...)
+}
+
+// Brpop is Blpop for the right ends.
+func (c *Client) Brpop(mmsid string, seconds int, keys ...string) (*Popped, error) {
+	return ask[*Popped](c, "Brpop", flat(keys, mmsid, seconds)...)
+}
+
+// DBStat returns how many keys there are of each type, and the number of the last change.
+func (c *Client) DBStat(dbsid string) (*DBStat, error) {
+	return ask[*DBStat](c, "DBStat", dbsid)
 }
 
 // Rollback ends a transaction without a change.

@@ -72,7 +72,8 @@ func (c *Client) MFGetObject(fsid string) (any, error) {
 	return c.Call("MFGetObject", fsid)
 }
 
-// FSFind follows a path as far as it leads.
+// FSFind follows a path as far as it leads, also into other file systems: a file NAME.mmfs
+// on the way has the mid, or "mid:ver", of where it goes on.
 func (c *Client) FSFind(sid, mmfsid, path string) (*FindResult, error) {
 	return ask[*FindResult](c, "FSFind", sid, mmfsid, path)
 }
@@ -148,6 +149,18 @@ func (c *Client) MFTemp2MacFile(fsid, mid string) (string, error) {
 	return ask[string](c, "MFTemp2MacFile", fsid, mid)
 }
 
+// MFTemp2Ipfs is MFTemp2MacFile, and returns the name that IPFS has for the contents (Qm…).
+// Calls that take a macid take that, too, in this cluster. Nothing is sent to IPFS.
+func (c *Client) MFTemp2Ipfs(fsid, mid string) (string, error) {
+	return ask[string](c, "MFTemp2Ipfs", fsid, mid)
+}
+
+// MFSetCid makes the contents of a medium that is a file those of a Mac file or CID, and a
+// version of that, whose number it returns.
+func (c *Client) MFSetCid(sid, mid, cid string) (string, error) {
+	return ask[string](c, "MFSetCid", sid, mid, cid)
+}
+
 // MFOpenMacFile opens a Mac file that a medium refers to in cur or a version; with
 // mid "", one that the session's user made.
 func (c *Client) MFOpenMacFile(sid, mid, fileid string) (string, error) {
@@ -164,4 +177,17 @@ func (c *Client) MFIsExist(fsid, fileid string) (bool, error) {
 // hours, and returns how many there were. The server does so each hour with a day.
 func (c *Client) MMClean(sid string, hours int) (int, error) {
 	return ask[int](c, "MMClean", sid, hours)
+}
+
+// FSWatch waits until something changes in the directory of a handle, and returns the
+// names that came, went or have other contents or attributes since the last call; "" is
+// the directory or file itself, "*" that anything may have changed. The first call begins
+// to watch and returns at once, the others nothing when nothing has changed in time.
+func (c *Client) FSWatch(fsid string, seconds int) ([]string, error) {
+	return ask[[]string](c, "FSWatch", fsid, seconds)
+}
+
+// FSTotals tells what is at a path and below it.
+func (c *Client) FSTotals(sid, mmfsid, path string) (*Totals, error) {
+	return ask[*Totals](c, "FSTotals", sid, mmfsid, path)
 }

@@ -112,3 +112,85 @@ func (c *Client) MMSetRight(sid, mid, member string, right uint64) error {
 func (c *Client) MMGetRight(sid, mmid, uid string) (uint64, error) {
 	return ask[uint64](c, "MMGetRight", sid, mmid, uid)
 }
+
+// SetUserInfo changes what others who have logged in can learn of the session's user, by
+// GetVar "userinfo": a name, a picture, whatever programs agree on. nil removes an entry.
+func (c *Client) SetUserInfo(sid string, m map[string]any) error {
+	return tell(c, "SetUserInfo", sid, m)
+}
+
+// GrantService says what a user may ask of this cluster, or with uid "" everyone of whom
+// nothing else is said. Without terms that is forgotten. Services and their terms are
+//
+//	mimei  create: whether the user may make media ("true"); media: how many ("" any)
+//	sync   allow: whether the user may have media fetched from other clusters ("false")
+//
+// Only administrators may, who may do all of that themselves.
+func (c *Client) GrantService(sid, uid, service string, terms map[string]string) error {
+	return tell(c, "GrantService", sid, uid, service, terms)
+}
+
+// MMGetAppDataID returns the mid of an application's data: of the application itself with
+// tp "App", of this cluster with "Node", of a user with "User". owner is a uid; "" is the
+// application's author, the cluster's root, or the session's user. They need not be there.
+func (c *Client) MMGetAppDataID(sid, aid, tp, owner, mark string) (string, error) {
+	return ask[string](c, "MMGetAppDataID", sid, aid, tp, owner, mark)
+}
+
+// MMCreateAppData makes the database for an application's data, if it is not there, and
+// returns its mid. Only its owner and administrators may.
+func (c *Client) MMCreateAppData(sid, aid, tp, owner, mark string, right uint64) (string, error) {
+	return ask[string](c, "MMCreateAppData", sid, aid, tp, owner, mark, right)
+}
+
+// MMOpenAppData is MMOpen for an application's data.
+func (c *Client) MMOpenAppData(sid, aid, tp, owner, ver, mark string) (string, error) {
+	return ask[string](c, "MMOpenAppData", sid, aid, tp, owner, ver, mark)
+}
+
+// MMOpenUrl is MMOpen for "mm://MID[:VER][/PATH]".
+func (c *Client) MMOpenUrl(sid, ps string) (string, error) {
+	return ask[string](c, "MMOpenUrl", sid, ps)
+}
+
+// MMExport writes a version to a temporary file, whose handle it returns: MFGetData reads
+// it, MMImport takes it in another cluster. With a version before as base, only what
+// differs from that, and the files that it does not refer to. It is signed by the author's
+// cluster, so copies cannot be exported further.
+func (c *Client) MMExport(sid, mid, ver string, base ...string) (string, error) {
+	return ask[string](c.slow(), "MMExport", flat(base, sid, mid, ver)...)
+}
+
+// MMImport takes in what MMExport has written in another cluster, from the temporary file
+// of a handle, and returns the medium and its new version. The medium keeps its mid; who
+// brings it may administer the copy. Cur must be as the last version left it: it becomes
+// the new one. When that fails, cur and the versions are what they were.
+func (c *Client) MMImport(fsid string) (*Imported, error) {
+	return ask[*Imported](c.slow(), "MMImport", fsid)
+}
+
+// MMSync fetches a version of a medium from another cluster, with the files that it refers
+// to, and returns its number. Only what differs from the newest version that both have
+// comes over. from is https://HOST:PORT; ppt=PASSPORT of a user who may read the medium
+// there is needed, ca=HASH of that cluster's authority, which GetVar "ca" tells there.
+func (c *Client) MMSync(sid, mid, from, ver string, opt ...string) (string, error) {
+	return ask[string](c.slow(), "MMSync", flat(opt, sid, mid, from, ver)...)
+}
+
+// MMPublish is MMSync from the other side: it brings a version to another cluster, with the
+// files that it refers to, and returns its number. The options are those of MMSync.
+func (c *Client) MMPublish(sid, mid, to, ver string, opt ...string) (string, error) {
+	return ask[string](c.slow(), "MMPublish", flat(opt, sid, mid, to, ver)...)
+}
+
+// MMProvide is MMSync of the last version, now and every hour, until MMUnprovide or the end
+// of the passport: so this cluster serves the medium, too. It returns the version that is here.
+func (c *Client) MMProvide(sid, mid, from string, opt ...string) (string, error) {
+	return ask[string](c.slow(), "MMProvide", flat(opt, sid, mid, from)...)
+}
+
+// MMUnprovide ends what MMProvide has begun, and reports whether it had. The versions that
+// are here stay.
+func (c *Client) MMUnprovide(sid, mid string) (bool, error) {
+	return ask[bool](c, "MMUnprovide", sid, mid)
+}

@@ -61,8 +61,10 @@ const (
 	maxReply       = 512 << 20
 )
 
-// Dial prepares a client of a server: HOST:PORT, http://…, https://…, unix:PATH, or
-// "" for the one that runs here. The first call connects.
+// Dial prepares a client of a server: https://HOST:PORT, http://… on this machine,
+// unix:PATH, or "" for the one that runs here. HOST:PORT is https with conf, http without.
+// Passwords and passports do not go to other machines in clear, unless the address is
+// clear:http://…, for networks that nobody else can listen to. The first call connects.
 func Dial(address string, conf *tls.Config) (*Client, error) {
 	if address == "" {
 		address = "unix:" + api.DefaultSocket()
@@ -76,12 +78,20 @@ func Dial(address string, conf *tls.Config) (*Client, error) {
 		}
 		return c, nil
 	}
+	address, clear := strings.CutPrefix(address, "clear:")
 	if !strings.Contains(address, "://") {
-		address = "http://" + address
+		scheme := "http://"
+		if conf != nil {
+			scheme = "https://"
+		}
+		address = scheme + address
 	}
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return nil, &Error{ErrArg, fmt.Sprintf("address %q: want HOST:PORT, http://…, https://… or unix:PATH", address)}
+		return nil, &Error{ErrArg, fmt.Sprintf("address %q: want https://HOST:PORT, HOST:PORT or unix:PATH", address)}
+	}
+	if ip := net.ParseIP(u.Hostname()); u.Scheme == "http" && !clear && u.Hostname() != "localhost" && !ip.IsLoopback() {
+		return nil, &Error{ErrArg, fmt.Sprintf("%s would get passwords and passports in clear; use https://%s, or clear:%s if nobody else can listen", address, u.Host, address)}
 	}
 	c.url = strings.Replace(u.Scheme, "http", "ws", 1) + "://" + u.Host + "/mimei/ws"
 	return c, nil
@@ -184,18 +194,24 @@ func (n *conn) end(why error) {
 
 // read hands replies to those who wait for them.
 func (n *conn) read() {
+	last := 0
 	for {
-		_, text, err := n.ws.ReadMessage()
+		_, msg, err := n.ws.NextReader()
+		var text []byte
+		if err == nil {
+			text, err = value.ReadAll(msg, last)
+		}
 		if err != nil {
 			n.end(err)
 			return
 		}
+		last = len(text)
 		var m struct {
 			ID     int64
 			Result any
 			Error  *struct{ Code, Message string }
 		}
-		x, err := value.Unmarshal(text)
+		x, err := value.Unpack(text)
 		if err == nil {
 			err = value.Assign(&m, x)
 		}
@@ -231,17 +247,12 @@ func (n *conn) call(ctx context.Context, name string, args []any) (any, error) {
 	id := n.mu.next
 	n.mu.waits[id] = w
 	n.mu.Unlock()
-	text, err := value.Marshal(map[string]any{"id": id, "call": name, "args": args})
+	parts, err := value.PackParts(map[string]any{"id": id, "call": name, "args": args})
 	if err != nil {
 		n.forget(id)
 		return nil, &Error{ErrArg, err.Error()}
 	}
-	n.write.Lock()
-	deadline, _ := ctx.Deadline()
-	_ = n.ws.SetWriteDeadline(deadline)
-	err = n.ws.WriteMessage(websocket.TextMessage, text)
-	n.write.Unlock()
-	if err != nil {
+	if err := n.send(ctx, parts); err != nil {
 		n.end(err)
 	}
 	select {
@@ -253,10 +264,35 @@ func (n *conn) call(ctx context.Context, name string, args []any) (any, error) {
 	}
 }
 
+// send writes a message.
+func (n *conn) send(ctx context.Context, parts [][]byte) error {
+	n.write.Lock()
+	defer n.write.Unlock()
+	deadline, _ := ctx.Deadline()
+	_ = n.ws.SetWriteDeadline(deadline)
+	w, err := n.ws.NextWriter(websocket.BinaryMessage)
+	if err != nil {
+		return err
+	}
+	for _, p := range parts {
+		if _, err := w.Write(p); err != nil {
+			return err
+		}
+	}
+	return w.Close()
+}
+
 func (n *conn) forget(id int64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.mu.waits, id)
+}
+
+// slow is the same client for calls that read or write whole media.
+func (c *Client) slow() *Client {
+	d := *c
+	d.timeout = 6 * time.Hour
+	return &d
 }
 
 // As turns a value that a call returned into a type of yours: numbers, texts, slices,

@@ -70,6 +70,7 @@ type VersionInfo struct {
 	Memo    string    `json:"memo"`
 	Size    int64     `json:"size"`   // bytes that it shows
 	Unique  int64     `json:"unique"` // bytes that go with it
+	ID      string    `json:"id"`     // the same in all clusters that have it
 	RefID   string    `json:"refid"`  // digest of its references
 	Release bool      `json:"release"`
 	Last    bool      `json:"last"`
@@ -137,4 +138,34 @@ type Provider struct {
 	Address string `json:"address"`
 	Mid     string `json:"mid"`
 	Ver     string `json:"ver"`
+}
+
+// Popped is an element that Blpop has taken, and the list that it was in.
+type Popped struct {
+	Key   string `json:"key"`
+	Value any    `json:"value"`
+}
+
+// DBStat tells how many keys a database has of each type, and its last change.
+type DBStat struct {
+	Strings int64  `json:"strings"`
+	Lists   int64  `json:"lists"`
+	Hashes  int64  `json:"hashes"`
+	Sets    int64  `json:"sets"`
+	ZSets   int64  `json:"zsets"`
+	Seq     uint64 `json:"seq"`
+}
+
+// Imported is a version that MMImport has taken in.
+type Imported struct {
+	Mid string `json:"mid"`
+	Ver string `json:"ver"`
+}
+
+// Totals tells what is in a directory and below it.
+type Totals struct {
+	Size  int64 `json:"size"`  // bytes in files
+	Bytes int64 `json:"bytes"` // that they take
+	Files int64 `json:"files"`
+	Dirs  int64 `json:"dirs"`
 }

@@ -7,10 +7,11 @@
 //	go run ./bench/files -rounds 3 -only 'create|stat'
 //
 // The loopback passes each request on to files of the disk's own file system, and has
-// the kernel read and write open ones by itself: what it reaches is about the most that
-// FUSE allows without the cluster's copies. Each
-// workload runs on all targets before the next one does, so that what else the machine
-// does meets them alike.
+// the kernel read and write open ones by itself, which is as fast as the disk. Who has no
+// such files cannot; so within a large file there is another loopback, "answering", that
+// reads and writes itself: what it reaches is about the most that FUSE allows without
+// checksums and the cluster's copies. Each workload runs on all targets before the next one
+// does, so that what else the machine does meets them alike.
 package main
 
 import (
@@ -32,6 +33,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fs"
 	"github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 )
 
 // target is a directory to work in, or a volume for fio.
@@ -39,6 +41,7 @@ type target struct {
 	name, dir string
 	volume    string // its address; the directory is only for notes then
 	pid       int    // of who serves it, 0 for the kernel
+	large     bool   // only for work within a large file
 }
 
 func main() {
@@ -48,6 +51,7 @@ func main() {
 	pick := flag.String("targets", "", "regular expression: targets to run")
 	atoll := flag.String("atoll", "bin/atoll", "the binary to measure")
 	loopback := flag.String("loopback", "", "serve this directory on the one that follows; for the program itself")
+	answering := flag.Bool("answering", false, "have that loopback read and write itself")
 	var z sizes
 	flag.IntVar(&z.files, "files", 2000, "small files in a directory")
 	flag.Int64Var(&z.bytes, "bytes", 128<<20, "size of the large file")
@@ -56,7 +60,7 @@ func main() {
 	defer stop()
 	var err error
 	if *loopback != "" {
-		err = serveLoopback(ctx, *loopback, flag.Arg(0))
+		err = serveLoopback(ctx, *loopback, flag.Arg(0), *answering)
 	} else {
 		err = run(ctx, *atoll, *dir, *rounds, workloads(z), regexp.MustCompile(*only), regexp.MustCompile(*pick))
 	}
@@ -66,23 +70,39 @@ func main() {
 	}
 }
 
-// serveLoopback mounts source on dir until the context ends.
-func serveLoopback(ctx context.Context, source, dir string) error {
+// serveLoopback mounts source on dir until the context ends. An answering one reads and
+// writes itself.
+func serveLoopback(ctx context.Context, source, dir string, answering bool) error {
 	root, err := fs.NewLoopbackRoot(source)
 	if err != nil {
 		return err
 	}
 	second := time.Second
-	server, err := fs.Mount(dir, root, &fs.Options{AttrTimeout: &second, EntryTimeout: &second,
-		MountOptions: fuse.MountOptions{
-			DirectMountStrict: true, AllowOther: true, MaxWrite: 1 << 20, MaxBackground: 128, Options: []string{"default_permissions"},
-			Logger: log.New(io.Discard, "", 0),
-		}})
+	o := fs.Options{AttrTimeout: &second, EntryTimeout: &second, MountOptions: fuse.MountOptions{
+		DirectMountStrict: true, AllowOther: true, MaxWrite: 1 << 20, MaxBackground: 128, Options: []string{"default_permissions"},
+		Logger: log.New(io.Discard, "", 0),
+	}}
+	if answering {
+		o.DisabledCapabilities = fuse.CAP_PASSTHROUGH
+	}
+	server, err := fs.Mount(dir, root, &o)
 	if err != nil {
 		return err
 	}
+	if err := readAhead(dir); err != nil {
+		return errors.Join(err, server.Unmount())
+	}
 	<-ctx.Done()
 	return server.Unmount()
+}
+
+// readAhead has the kernel read as far ahead as on mounts of Atoll.
+func readAhead(dir string) error {
+	var st syscall.Stat_t
+	if err := syscall.Stat(dir, &st); err != nil {
+		return err
+	}
+	return os.WriteFile(fmt.Sprintf("/sys/class/bdi/%d:%d/read_ahead_kb", unix.Major(st.Dev), unix.Minor(st.Dev)), []byte("4096"), 0)
 }
 
 // run starts all targets and measures them in turn.
@@ -96,7 +116,7 @@ func run(ctx context.Context, atoll, dir string, rounds int, list []workload, fi
 	if dir, err = filepath.Abs(dir); err != nil {
 		return err
 	}
-	for _, sub := range []string{"bare", "loop-source", "loop", "atoll", "server", "volume"} {
+	for _, sub := range []string{"bare", "loop-source", "loop", "answering-source", "answering", "atoll", "server", "volume"} {
 		if err := os.MkdirAll(filepath.Join(dir, sub), 0o755); err != nil {
 			return err
 		}
@@ -131,7 +151,7 @@ func measure(ctx context.Context, targets []target, list []workload, round int, 
 	for _, w := range list {
 		for i := range targets {
 			t := targets[(i+round)%len(targets)]
-			if t.volume != "" && !w.volume {
+			if t.large && !w.large {
 				continue
 			}
 			r, err := timed(t, func() (float64, time.Duration, error) { return w.run(ctx, t, dir(t)) })
@@ -159,7 +179,7 @@ func report(targets []target, list []workload, results map[string]map[string][]r
 	for _, t := range targets {
 		fmt.Printf("%11s", t.name)
 	}
-	fmt.Printf("%13s%9s   µs of processor each\n", "of loopback", "volume")
+	fmt.Printf("%13s%11s%9s   µs of processor each\n", "of loopback", "answering", "volume")
 	for _, w := range list {
 		r := results[w.name]
 		fmt.Printf("%-38s", w.name+", "+w.unit)
@@ -172,12 +192,12 @@ func report(targets []target, list []workload, results map[string]map[string][]r
 			rates[t.name] = median(r[t.name], func(r result) float64 { return r.rate })
 			fmt.Printf("%11.0f", rates[t.name])
 		}
-		for i, other := range []string{"loopback", "volume"} {
+		for i, other := range []string{"loopback", "answering", "volume"} {
 			text := ""
 			if rates["atoll"] > 0 && rates[other] > 0 {
 				text = fmt.Sprintf("%.2f", rates["atoll"]/rates[other])
 			}
-			fmt.Printf("%*s", 13-4*i, text)
+			fmt.Printf("%*s", 13-2*i, text)
 		}
 		fmt.Print("  ")
 		for _, t := range targets {
@@ -230,6 +250,10 @@ func start(ctx context.Context, atoll, dir string) (list []target, end func() er
 	if err != nil {
 		return nil, end, err
 	}
+	answering, err := process(self, "-answering", "-loopback", dir+"/answering-source", dir+"/answering")
+	if err != nil {
+		return nil, end, err
+	}
 	server, err := process(atoll, "server", "--data", dir+"/server", "--listen", "127.0.0.1:0", "--nbd", "none")
 	if err != nil {
 		return nil, end, err
@@ -256,7 +280,8 @@ func start(ctx context.Context, atoll, dir string) (list []target, end func() er
 	return []target{
 		{name: "atoll", dir: dir + "/atoll", pid: server},
 		{name: "loopback", dir: dir + "/loop", pid: loop},
+		{name: "answering", dir: dir + "/answering", pid: answering, large: true},
 		{name: "bare disk", dir: dir + "/bare"},
-		{name: "volume", dir: dir + "/volume", pid: server, volume: "nbd+unix:///disk?socket=" + dir + "/server/nbd.sock"},
+		{name: "volume", dir: dir + "/volume", pid: server, large: true, volume: "nbd+unix:///disk?socket=" + dir + "/server/nbd.sock"},
 	}, end, err
 }

@@ -21,7 +21,7 @@ type workload struct {
 	name   string
 	unit   string
 	before []string // workloads that need this one
-	volume bool     // fio can do it to a volume
+	large  bool     // it is work within a large file, which fio can do to a volume as well
 	// run returns how many operations, or megabytes, it did and how long they took.
 	run func(ctx context.Context, t target, dir string) (n float64, took time.Duration, err error)
 }
@@ -298,7 +298,7 @@ func removeTree(_ context.Context, _ target, dir string) (float64, time.Duration
 
 // fio returns a workload on one file or volume, counted in operations or megabytes.
 func fio(z sizes, name string, before []string, args ...string) workload {
-	w := workload{name: name, unit: "MB/s", before: before, volume: true}
+	w := workload{name: name, unit: "MB/s", before: before, large: true}
 	if strings.Contains(name, "random") {
 		w.unit = "IOPS"
 	}

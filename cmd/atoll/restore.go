@@ -11,9 +11,13 @@ import (
 	"github.com/atollstore/atoll/internal/server"
 )
 
-// restoreCluster makes a controller of a backup of the metadata.
+// restoreCluster makes a controller of a backup of the metadata, or without a directory
+// only fills an external etcd.
 func restoreCluster(ctx context.Context, backup io.Reader, data string, etcd []string) (string, error) {
-	args := []string{"--data", data, "--log-level", "error"}
+	args := []string{"--log-level", "error"}
+	if data != "" {
+		args = append(args, "--data", data)
+	}
 	if len(etcd) > 0 {
 		args = append(args, "--etcd", strings.Join(etcd, ","))
 	}
@@ -29,6 +33,9 @@ func restoreCluster(ctx context.Context, backup io.Reader, data string, etcd []s
 	log, err := newLogger(cfg.LogLevel, cfg.LogFormat)
 	if err != nil {
 		return "", err
+	}
+	if data == "" {
+		return server.Refill(ctx, cfg.Etcd, log, backup)
 	}
 	return server.Restore(ctx, cfg, server.Options{Log: log, Version: buildVersion()}, backup)
 }

@@ -23,6 +23,7 @@ const (
 
 	volume       = "disk1"
 	volumeBlocks = 4096
+	coded        = "ec=2+2" // survives what three copies do
 )
 
 // drill is a cluster with a volume and clients, to which one thing after the
@@ -44,7 +45,11 @@ func newDrill(t *testing.T, seed uint64) *drill {
 	}
 	t.Logf("CHAOS_SEED=%d", seed)
 	c := newCluster(t, 5, 3)
-	if _, err := c.Servers[4].Atoll(t.Context(), "volume", "create", volume, "16M", "--cache", "writethrough", "--replicas", "3"); err != nil {
+	redundancy := "replicas=3"
+	if seed%2 == 0 {
+		redundancy = coded
+	}
+	if _, err := c.Servers[4].Atoll(t.Context(), "volume", "create", volume, "16M", "--cache", "writethrough", "--redundancy", redundancy); err != nil {
 		t.Fatal(err)
 	}
 	return &drill{c, NewNemesis(c, volume, seed), NewRecorder(c, volume, volumeBlocks, seed)}
@@ -176,7 +181,7 @@ func (d *drill) finish(t *testing.T) {
 	for _, err := range copies.Wrong {
 		t.Error(err)
 	}
-	t.Logf("the copies of %d segments are equal (%d MiB)", copies.Segments, copies.Bytes>>20)
+	t.Logf("the copies of %d segments are equal (%d MiB), and there are %d shards", copies.Segments, copies.Bytes>>20, copies.Shards)
 }
 
 // A cluster of five servers goes once through what it must survive.
@@ -211,7 +216,7 @@ func (d *drill) fio(t *testing.T) {
 		t.Skip("fio is not installed")
 	}
 	gateway := d.n.any(d.Servers)
-	_, err := gateway.Atoll(t.Context(), "volume", "create", "disk2", "64M", "--replicas", "3")
+	_, err := gateway.Atoll(t.Context(), "volume", "create", "disk2", "64M", "--redundancy", coded)
 	must(t, err)
 	uri := "nbd+unix:///disk2?socket=" + filepath.Join(gateway.dir, "d", "nbd.sock") // fio knows no certificates
 	args := []string{"--name=verify", "--ioengine=nbd", "--uri=" + uri, "--size=64M", "--bs=16k", "--rw=randwrite",

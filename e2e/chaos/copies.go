@@ -16,6 +16,7 @@ import (
 type Copies struct {
 	Segments int     // with more than one sealed copy
 	Bytes    int64   // compared, of all copies
+	Shards   int     // of coded segments; each is another
 	Wrong    []error // sealed copies that differ
 }
 
@@ -39,6 +40,10 @@ func (c *Cluster) CompareCopies() (out Copies, err error) {
 			if errors.Is(err, errOpen) {
 				continue
 			}
+			if errors.Is(err, errShard) {
+				out.Shards++
+				continue
+			}
 			if err != nil {
 				return out, fmt.Errorf("compare copies: %s of %s: %w", filepath.Base(path), s.Name, err)
 			}
@@ -60,7 +65,7 @@ func (c *Cluster) CompareCopies() (out Copies, err error) {
 	return out, nil
 }
 
-var errOpen = errors.New("not sealed")
+var errOpen, errShard = errors.New("not sealed"), errors.New("a shard")
 
 // sealedSum returns the length and the hash of a sealed segment.
 func sealedSum(path string) (length atoll.BlockNo, sum [sha256.Size]byte, err error) {
@@ -80,6 +85,9 @@ func sealedSum(path string) (length atoll.BlockNo, sum [sha256.Size]byte, err er
 	head, err := segment.ParseHeader(p)
 	if err != nil {
 		return 0, sum, errOpen
+	}
+	if _, _, coded, _ := segment.ParseShard(head); coded {
+		return 0, sum, errShard
 	}
 	found := segment.Scan(f, head.Segment(), atoll.BlockNo(info.Size()/blockBytes))
 	if !found.Sealed {

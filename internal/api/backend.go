@@ -37,6 +37,12 @@ type Members interface {
 	TakeOffice(ctx context.Context, r *atollv1.TakeOfficeRequest) (*atollv1.TakeOfficeResponse, error)
 	LeaveOffice(ctx context.Context, r *atollv1.LeaveOfficeRequest) (*atollv1.LeaveOfficeResponse, error)
 	RenewCertificate(ctx context.Context, r *atollv1.RenewCertificateRequest) (*atollv1.RenewCertificateResponse, error)
+	ListCertificates(ctx context.Context, r *atollv1.ListCertificatesRequest) (*atollv1.ListCertificatesResponse, error)
+	RevokeCertificate(ctx context.Context, r *atollv1.RevokeCertificateRequest) (*atollv1.Certificate, error)
+	ReplaceAuthority(ctx context.Context, r *atollv1.ReplaceAuthorityRequest) (*atollv1.ListCertificatesResponse, error)
+	ShareAuthority(ctx context.Context, r *atollv1.ShareAuthorityRequest) (*atollv1.ShareAuthorityResponse, error)
+	ListTokens(ctx context.Context, r *atollv1.ListTokensRequest) (*atollv1.ListTokensResponse, error)
+	RevokeToken(ctx context.Context, r *atollv1.RevokeTokenRequest) (*atollv1.RevokeTokenResponse, error)
 	Load(ctx context.Context) (*atollv1.GetLoadResponse, error)
 	// BackupCluster writes the metadata to w, and ListEvents calls send with events in
 	// order; both end with the first error of these.
@@ -64,6 +70,7 @@ type Names interface {
 	ChangeOwner(ctx context.Context, r *atollv1.ChangeOwnerRequest) (*atollv1.Entry, error)
 	SetProperties(ctx context.Context, r *atollv1.SetPropertiesRequest) (*atollv1.Entry, error)
 	SetLimits(ctx context.Context, r *atollv1.SetLimitsRequest) (*atollv1.Limits, error)
+	SetQuota(ctx context.Context, r *atollv1.SetQuotaRequest) (*atollv1.Quota, error)
 }
 
 // Trash keeps what was removed for a while.

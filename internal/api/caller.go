@@ -111,11 +111,15 @@ func callerOf(o Options, in *sessions, local bool, r *http.Request) (Caller, err
 		return root, nil
 	}
 	got, ok := strings.CutPrefix(r.Header.Get("Authorization"), bearer)
-	if ok && o.Token != "" && subtle.ConstantTimeCompare([]byte(got), []byte(o.Token)) == 1 {
+	if ok && o.Token != "" && subtle.ConstantTimeCompare([]byte(secretIn(got)), []byte(secretIn(o.Token))) == 1 {
 		return root, nil
 	}
 	return Caller{}, errNoCredential
 }
+
+// secretIn returns the secret in a credential. What stands before it tells by which
+// authority clients know the server, and changes with that.
+func secretIn(token string) string { return token[strings.LastIndexByte(token, ':')+1:] }
 
 // errNoServer refuses certificates that are not those of servers.
 var errNoServer = errors.New("this certificate is not that of a server of the cluster")

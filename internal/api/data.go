@@ -39,11 +39,9 @@ func Reachable(uri, host string, local bool) (string, bool) {
 
 // reachable returns those of a volume's addresses that can be reached from here.
 func (c *Client) reachable(uris []string) []string {
-	host, local := "", true
+	host, local := "", c.Local()
 	if u, err := url.Parse(c.base); err == nil && !c.unix {
 		host = u.Hostname()
-		ip := net.ParseIP(host)
-		local = host == "localhost" || ip != nil && ip.IsLoopback()
 	}
 	var out []string
 	for _, uri := range uris {

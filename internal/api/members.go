@@ -34,6 +34,30 @@ func (s memberService) RenewCertificate(ctx context.Context, r *connect.Request[
 	return pass(ctx, r, s.b.RenewCertificate)
 }
 
+func (s memberService) ListCertificates(ctx context.Context, r *connect.Request[atollv1.ListCertificatesRequest]) (*connect.Response[atollv1.ListCertificatesResponse], error) {
+	return pass(ctx, r, s.b.ListCertificates)
+}
+
+func (s memberService) RevokeCertificate(ctx context.Context, r *connect.Request[atollv1.RevokeCertificateRequest]) (*connect.Response[atollv1.Certificate], error) {
+	return pass(ctx, r, s.b.RevokeCertificate)
+}
+
+func (s memberService) ReplaceAuthority(ctx context.Context, r *connect.Request[atollv1.ReplaceAuthorityRequest]) (*connect.Response[atollv1.ListCertificatesResponse], error) {
+	return pass(ctx, r, s.b.ReplaceAuthority)
+}
+
+func (s memberService) ShareAuthority(ctx context.Context, r *connect.Request[atollv1.ShareAuthorityRequest]) (*connect.Response[atollv1.ShareAuthorityResponse], error) {
+	return pass(ctx, r, s.b.ShareAuthority)
+}
+
+func (s memberService) ListTokens(ctx context.Context, r *connect.Request[atollv1.ListTokensRequest]) (*connect.Response[atollv1.ListTokensResponse], error) {
+	return pass(ctx, r, s.b.ListTokens)
+}
+
+func (s memberService) RevokeToken(ctx context.Context, r *connect.Request[atollv1.RevokeTokenRequest]) (*connect.Response[atollv1.RevokeTokenResponse], error) {
+	return pass(ctx, r, s.b.RevokeToken)
+}
+
 func (s memberService) GetLoad(ctx context.Context, _ *connect.Request[atollv1.GetLoadRequest]) (*connect.Response[atollv1.GetLoadResponse], error) {
 	return reply(s.b.Load(ctx))
 }

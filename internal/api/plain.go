@@ -2,15 +2,21 @@ package api
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/http/httputil"
 	"net/url"
 	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/atoll"
 )
@@ -107,6 +113,68 @@ func (c *Client) Do(ctx context.Context, method, address string, h http.Header, 
 		return nil, readError(resp)
 	}
 	return resp, nil
+}
+
+// stall is how long a connection of Switch may have bytes under way that nobody takes.
+const stall = 30 * time.Second
+
+// Switch asks for another protocol at an address, which is escaped, and returns the
+// connection when the server speaks that. It breaks when the server's machine is gone.
+func (c *Client) Switch(ctx context.Context, address, protocol string) (net.Conn, error) {
+	s := &switched{}
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(i httptrace.GotConnInfo) { s.Conn = i.Conn }})
+	h := http.Header{"Connection": {"Upgrade"}, "Upgrade": {protocol}}
+	resp, err := c.Do(ctx, http.MethodGet, address, h, nil, 0)
+	if err != nil {
+		return nil, err
+	}
+	body, ok := resp.Body.(io.ReadWriteCloser)
+	if resp.StatusCode != http.StatusSwitchingProtocols || !ok {
+		return nil, errors.Join(fmt.Errorf("the server does not speak %s; is it of an older release? %w", protocol, atoll.ErrUnsupported), resp.Body.Close())
+	}
+	s.body = body
+	conn := s.Conn
+	if t, ok := conn.(*tls.Conn); ok {
+		conn = t.NetConn()
+	}
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		raw, err := tcp.SyscallConn()
+		if err == nil {
+			cerr := raw.Control(func(fd uintptr) {
+				err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(stall.Milliseconds()))
+			})
+			err = errors.Join(err, cerr)
+		}
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("set up the connection: %w", err), s.Close())
+		}
+	}
+	return s, nil
+}
+
+// switched is a connection that HTTP has left: what it read ahead is in the body.
+type switched struct {
+	net.Conn
+	body io.ReadWriteCloser
+}
+
+// Read implements net.Conn.
+func (s *switched) Read(p []byte) (int, error) { return s.body.Read(p) }
+
+// Write implements net.Conn.
+func (s *switched) Write(p []byte) (int, error) { return s.body.Write(p) }
+
+// Close implements net.Conn.
+func (s *switched) Close() error { return s.body.Close() }
+
+// Local tells whether the server is on this machine, as far as its address says.
+func (c *Client) Local() bool {
+	u, err := url.Parse(c.base)
+	if err != nil || c.unix {
+		return c.unix
+	}
+	ip := net.ParseIP(u.Hostname())
+	return u.Hostname() == "localhost" || ip != nil && ip.IsLoopback()
 }
 
 // Proxy passes a request of plain HTTP on to the client's server, which then takes it as

@@ -86,6 +86,10 @@ func (s volumeService) RecoverVolume(ctx context.Context, r *connect.Request[ato
 	return reply(s.b.RecoverVolume(ctx, r.Msg))
 }
 
+func (s volumeService) MoveVolume(ctx context.Context, r *connect.Request[atollv1.MoveVolumeRequest]) (*connect.Response[atollv1.Volume], error) {
+	return reply(s.b.MoveVolume(ctx, r.Msg))
+}
+
 func (s volumeService) DeleteVolume(ctx context.Context, r *connect.Request[atollv1.DeleteVolumeRequest]) (*connect.Response[atollv1.DeleteVolumeResponse], error) {
 	return reply(s.b.DeleteVolume(ctx, r.Msg))
 }

@@ -119,6 +119,10 @@ func (s nameService) SetProperties(ctx context.Context, r *connect.Request[atoll
 	return pass(ctx, r, s.b.SetProperties)
 }
 
+func (s nameService) SetQuota(ctx context.Context, r *connect.Request[atollv1.SetQuotaRequest]) (*connect.Response[atollv1.Quota], error) {
+	return pass(ctx, r, s.b.SetQuota)
+}
+
 func (s nameService) SetLimits(ctx context.Context, r *connect.Request[atollv1.SetLimitsRequest]) (*connect.Response[atollv1.Limits], error) {
 	return pass(ctx, r, s.b.SetLimits)
 }

@@ -190,6 +190,14 @@ func Load(ctx context.Context, kv KV, b *Backup) error {
 			last = append(last, op)
 			continue
 		}
+		if op.Key == keyAuthorities { // the key of the next one may be lost
+			var a Authorities
+			if err := decode(KeyValue{Key: op.Key, Value: op.Value}, &a); err != nil {
+				return err
+			}
+			a.Next, a.From = Authority{}, time.Time{}
+			op.Value = encode("", a)
+		}
 		if skip := skips(op.Key); skip != 0 {
 			var n uint64
 			if err := decode(KeyValue{Key: op.Key, Value: op.Value}, &n); err != nil {

@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -33,6 +34,11 @@ type EtcdOptions struct {
 	// listener and there can be no other members.
 	PeerAddr string
 	PeerTLS  EtcdTLS
+	// PeerGate decides who is let in as a peer, in place of etcd, to which any
+	// certificate of the authority is right. PeerSocket is then where etcd listens, in
+	// a directory of mode 0700.
+	PeerGate   *tls.Config
+	PeerSocket string
 
 	// ClientSocket is the path of a Unix socket for clients on this machine, in
 	// a directory of mode 0700; empty: none. Clients in this process need none.
@@ -69,6 +75,7 @@ type EtcdServer struct {
 	dir    string
 	addr   string // for other members
 	socket string
+	gate   *peerGate // nil without PeerGate
 	lock   *os.File
 	quiet  atomic.Bool // closing: what etcd says no longer matters
 	gone   atomic.Bool // it is being removed: that it stops is no failure
@@ -96,7 +103,14 @@ func StartEtcd(ctx context.Context, opts EtcdOptions) (*EtcdServer, error) {
 	if s.lock, err = prepare(opts); err != nil {
 		return nil, fmt.Errorf("start etcd member %s: %w", opts.Name, err)
 	}
+	if opts.PeerGate != nil && opts.PeerAddr != "" {
+		if s.gate, err = openGate(opts); err != nil {
+			s.lock.Close()
+			return nil, fmt.Errorf("start etcd member %s: %w", opts.Name, err)
+		}
+	}
 	if s.e, err = embed.StartEtcd(cfg); err != nil {
+		s.closeGate()
 		s.lock.Close()
 		return nil, fmt.Errorf("start etcd member %s in %s: %w: %w", opts.Name, opts.Dir, err, atoll.ErrIO)
 	}
@@ -112,6 +126,7 @@ func StartEtcd(ctx context.Context, opts EtcdOptions) (*EtcdServer, error) {
 		err = fmt.Errorf("wait for the other members to elect a leader: %w: %w", ctx.Err(), atoll.ErrUnavailable)
 	}
 	if err != nil {
+		s.closeGate()
 		s.e.Close()
 		s.lock.Close()
 		return nil, fmt.Errorf("start etcd member %s: %w", opts.Name, err)
@@ -189,6 +204,7 @@ func (s *EtcdServer) Close() error {
 	s.quiet.Store(true)
 	err := s.client.Close()
 	s.e.Close()
+	s.closeGate()
 	s.renewals.Wait()
 	if s.socket != "" {
 		_ = os.Remove(s.socket) // etcd does so itself, normally
@@ -200,6 +216,12 @@ func (s *EtcdServer) Close() error {
 		return fmt.Errorf("close etcd member in %s: %w", s.dir, err)
 	}
 	return nil
+}
+
+func (s *EtcdServer) closeGate() {
+	if s.gate != nil {
+		_ = s.gate.Close() // it is a listener
+	}
 }
 
 // Members lists the cluster's members.
@@ -292,8 +314,10 @@ func (s *EtcdServer) RemoveMember(ctx context.Context, id uint64) error {
 // prepare makes the directories and locks the member's.
 func prepare(opts EtcdOptions) (*os.File, error) {
 	dirs := []string{opts.Dir}
-	if opts.ClientSocket != "" {
-		dirs = append(dirs, filepath.Dir(opts.ClientSocket))
+	for _, path := range []string{opts.ClientSocket, opts.PeerSocket} {
+		if path != "" {
+			dirs = append(dirs, filepath.Dir(path))
+		}
 	}
 	for _, dir := range dirs {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -320,6 +344,9 @@ func prepare(opts EtcdOptions) (*os.File, error) {
 	}
 	if opts.ClientSocket != "" {
 		_ = os.Remove(opts.ClientSocket) // left behind by a crash; the lock is ours
+	}
+	if opts.PeerSocket != "" {
+		_ = os.Remove(opts.PeerSocket)
 	}
 	return lock, nil
 }
@@ -378,6 +405,9 @@ func setPeers(cfg *embed.Config, opts EtcdOptions) {
 		addr = nowhere
 	} else {
 		cfg.ListenPeerUrls = []url.URL{{Scheme: "https", Host: addr}}
+		if opts.PeerGate != nil {
+			cfg.ListenPeerUrls = []url.URL{{Scheme: "unix", Host: opts.PeerSocket}} // etcd takes the path from there
+		}
 		cfg.PeerTLSInfo.CertFile, cfg.PeerTLSInfo.KeyFile = opts.PeerTLS.Cert, opts.PeerTLS.Key
 		cfg.PeerTLSInfo.TrustedCAFile, cfg.PeerTLSInfo.ClientCertAuth = opts.PeerTLS.CA, true
 		cfg.PeerTLSInfo.ServerName = opts.PeerTLS.ServerName

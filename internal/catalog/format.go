@@ -19,6 +19,9 @@ import (
 //	/atoll/1/state/report/<8>         * NodeReport
 //	/atoll/1/state/copyset/<8>          Copyset
 //	/atoll/1/state/process/<32>       * Process
+//	/atoll/1/state/cert/server/<id>     Certificate of a server
+//	/atoll/1/state/cert/user/<name>     Certificate of a user
+//	/atoll/1/state/authorities          Authorities: whose certificates are taken
 //	/atoll/1/state/elect/<name>       * served: who was elected
 //	/atoll/1/state/copies/<n>           null: some medium wants n copies
 //	/atoll/1/state/codes/<k>+<m>        null: some medium wants shards of this code
@@ -37,6 +40,7 @@ import (
 //	/atoll/1/media/trash/<16>           Trash: the medium is in state trashed
 //	/atoll/1/media/schedule/<16>        Schedule
 //	/atoll/1/media/dir/<path>/          Directory
+//	/atoll/1/media/usage/<user>/<16>    Usage: what a medium of the user takes
 //	/atoll/1/last/entry                 the last number reserved for media and directories
 //	/atoll/1/user/<name>                User
 //	/atoll/1/token/<id>                 a join token that was not used yet
@@ -65,6 +69,8 @@ const (
 	reportPrefix   = statePrefix + "report/"
 	copysetPrefix  = statePrefix + "copyset/"
 	processPrefix  = statePrefix + "process/"
+	certPrefix     = statePrefix + "cert/"
+	keyAuthorities = statePrefix + "authorities"
 	electPrefix    = statePrefix + "elect/"
 	copiesPrefix   = statePrefix + "copies/"
 	codesPrefix    = statePrefix + "codes/"
@@ -81,6 +87,7 @@ const (
 	trashPrefix    = root + "media/trash/"
 	schedulePrefix = root + "media/schedule/"
 	dirPrefix      = root + "media/dir/"
+	usagePrefix    = root + "media/usage/"
 	keyLastEntry   = root + "last/entry"
 	userPrefix     = root + "user/"
 	tokenPrefix    = root + "token/"

@@ -106,6 +106,10 @@ func (c *Catalog) tryAcquire(ctx context.Context, id atoll.MediumID, s *Session,
 	}
 	h.Epoch++
 	h.Process = s.ID()
+	if !h.Clean || h.Since == 0 {
+		h.Since = h.Epoch
+	}
+	h.Clean = false
 	w := c.mark()
 	t := Txn{
 		If:   []Cmp{{Key: headKey(id), Rev: got[0].Mod}, {Key: recordKey(id), Rev: got[1].Mod}, {Key: keyRestored}, s.alive()},
@@ -141,9 +145,10 @@ func busy(owner atoll.UUID, kv KeyValue) error {
 }
 
 // SwapHead replaces a head that was read, or acquired, at h.Rev, and returns it
-// with its new Rev. It is done only while the owner's lease lives; a zero Process
-// gives the medium up. into names the copysets of segments that h registers: it
-// is done only while no member of these is being replaced, else ErrBusy.
+// with its new Rev. It is done only while the lease of h.Process lives, which need not
+// be the owner until now but may be its heir; a zero Process gives the medium up. into
+// names the copysets of segments that h registers: it is done only while no member of
+// these is being replaced, else ErrBusy.
 // ErrFenced if another epoch stands or the lease has ended, ErrConflict if the
 // head was changed under the same epoch.
 func (c *Catalog) SwapHead(ctx context.Context, h Head, into ...atoll.CopysetID) (Head, error) {
@@ -216,6 +221,39 @@ func (t *Txn) closed(res *TxnResult) bool {
 		}
 	}
 	return false
+}
+
+// HeadsOf returns the heads of some media. Those that have none are left out.
+func (c *Catalog) HeadsOf(ctx context.Context, ids []atoll.MediumID) (map[atoll.MediumID]Head, error) {
+	return manyOf(ctx, c, ids, headKey, decodeHead)
+}
+
+// MediaOf returns the records of some media. Those that have none are left out.
+func (c *Catalog) MediaOf(ctx context.Context, ids []atoll.MediumID) (map[atoll.MediumID]Medium, error) {
+	return manyOf(ctx, c, ids, recordKey, decodeMedium)
+}
+
+// manyOf reads one key of each of some media.
+func manyOf[T any](ctx context.Context, c *Catalog, ids []atoll.MediumID, key func(atoll.MediumID) string, read func(KeyValue) (T, error)) (map[atoll.MediumID]T, error) {
+	ctx, done := bound(ctx)
+	defer done()
+	out := make(map[atoll.MediumID]T, len(ids))
+	for part := range slices.Chunk(ids, maxTxnOps) {
+		keys := make([]string, len(part))
+		for i, id := range part {
+			keys[i] = key(id)
+		}
+		got, err := c.read(ctx, keys...)
+		if err != nil {
+			return nil, fmt.Errorf("read %s and %d more: %w", keys[0], len(ids)-1, err)
+		}
+		for i, kv := range got {
+			if x, err := read(kv); err == nil {
+				out[part[i]] = x
+			}
+		}
+	}
+	return out, nil
 }
 
 // Heads returns up to limit heads after the given medium, in order of the media.

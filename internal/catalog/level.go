@@ -16,7 +16,8 @@ import (
 // by one, and a release can be taken back until the last server is done.
 //
 //	1  the first
-const Level = 1
+//	2  file systems of format 2
+const Level = 2
 
 // LevelFor returns the level that the cluster can have now: the newest that every server
 // that runs knows, if none can be away, else what it has. Nodes that are down, of servers

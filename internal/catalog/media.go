@@ -303,6 +303,13 @@ func (c *Catalog) UpdateMedium(ctx context.Context, m Medium) (Medium, error) {
 		Then: append(c.wantCopies(w, m), Op{Key: kv.Key, Value: encode(w, m)}),
 		Read: []string{kv.Key},
 	}
+	if usageKey(m.Owner, m.ID) != usageKey(old.Owner, m.ID) {
+		ops, err := c.hand(ctx, w, m.ID, old.Owner, m.Owner)
+		if err != nil {
+			return Medium{}, fmt.Errorf("update medium %q: %w", m.Name, err)
+		}
+		t.Then = append(t.Then, ops...)
+	}
 	if old.Parent != nil && m.Parent == nil {
 		t.Then = append(t.Then, Op{Key: clonePinKey(*old.Parent, m.ID), Delete: true})
 	}
@@ -378,7 +385,7 @@ func (c *Catalog) RemoveMedium(ctx context.Context, id atoll.MediumID) error {
 		t := Txn{
 			If: []Cmp{{Key: recordKey(id), Rev: got[0].Mod}},
 			Then: []Op{{Key: recordKey(id), Delete: true}, {Key: headKey(id), Delete: true},
-				{Key: deleteKey(id), Delete: true}},
+				{Key: deleteKey(id), Delete: true}, {Key: usageKey(m.Owner, id), Delete: true}},
 			Read: []string{recordKey(id)},
 		}
 		if m.Parent != nil {

@@ -31,11 +31,12 @@ type Session struct {
 	lost   chan struct{}
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
+	writes chan struct{} // room for one: whoever changes the process's record
 	mu     struct {
 		sync.Mutex // held for memory work only
 		lost       bool
 		renewed    chan struct{}               // closed at the next renewal; nil: nobody waits
-		roles      []string                    // of proc, as recorded last
+		proc       Process                     // as recorded last
 		serves     map[atoll.NodeID]int64      // revision of the registration
 		reports    map[atoll.NodeID]NodeReport // last written
 	}
@@ -61,10 +62,10 @@ func (c *Catalog) OpenSession(ctx context.Context, p Process) (*Session, error) 
 	if p.Started.IsZero() {
 		p.Started = now()
 	}
-	s := &Session{c: c, proc: p, lost: make(chan struct{}), base: time.Now()}
+	s := &Session{c: c, proc: p, lost: make(chan struct{}), base: time.Now(), writes: make(chan struct{}, 1)}
 	s.mu.serves = make(map[atoll.NodeID]int64)
 	s.mu.reports = make(map[atoll.NodeID]NodeReport)
-	s.mu.roles = p.Roles
+	s.mu.proc = p
 	var err error
 	if s.lease, err = s.grant(ctx); err != nil {
 		return nil, fmt.Errorf("open session of process %v: %w", p.ID, err)
@@ -113,18 +114,32 @@ func (s *Session) ID() atoll.UUID { return s.proc.ID }
 func (s *Session) Process() Process {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := s.proc
-	p.Roles = s.mu.roles
-	return p
+	return s.mu.proc
 }
 
 // SetRoles records that the process does something else from now on. ErrFenced
 // if the session has ended.
 func (s *Session) SetRoles(ctx context.Context, roles []string) error {
+	return s.record(ctx, func(p *Process) { p.Roles = roles })
+}
+
+// SetDuty records what the process has to do. ErrFenced if the session has ended.
+func (s *Session) SetDuty(ctx context.Context, d Duty) error {
+	return s.record(ctx, func(p *Process) { p.Duty = d })
+}
+
+// record changes the process's record.
+func (s *Session) record(ctx context.Context, change func(*Process)) error {
 	ctx, done := bound(ctx)
 	defer done()
+	select {
+	case s.writes <- struct{}{}:
+		defer func() { <-s.writes }()
+	case <-ctx.Done():
+		return fmt.Errorf("record process %v: %w", s.proc.ID, atoll.ErrTimeout)
+	}
 	p := s.Process()
-	p.Roles = roles
+	change(&p)
 	w := s.c.mark()
 	res, ok, err := s.c.commit(ctx, w, Txn{
 		If:   []Cmp{s.alive()},
@@ -135,10 +150,10 @@ func (s *Session) SetRoles(ctx context.Context, roles []string) error {
 		err = s.gone()
 	}
 	if err != nil {
-		return fmt.Errorf("record the roles of process %v: %w", p.ID, err)
+		return fmt.Errorf("record process %v: %w", p.ID, err)
 	}
 	s.mu.Lock()
-	s.mu.roles = roles
+	s.mu.proc = p
 	s.mu.Unlock()
 	s.c.await(ctx, res.Rev)
 	return nil

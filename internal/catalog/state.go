@@ -21,8 +21,11 @@ type State struct {
 	Leaders   map[string]atoll.UUID // who was elected to what
 	Copies    map[int]bool          // numbers of copies that media want
 	Codes     map[Code]bool         // codes that media want
-	Restored  *Restored             // the metadata come from a backup; nil once they were compared with the nodes
-	Rev       int64                 // of the last change seen
+	// Certificates are those of servers and users, by Certificate.Subject.
+	Certificates map[string]Certificate
+	Authorities  Authorities // zero until the first one is replaced
+	Restored     *Restored   // the metadata come from a backup; nil once they were compared with the nodes
+	Rev          int64       // of the last change seen
 }
 
 // view is a State together with the channel that closes when it is replaced.
@@ -168,6 +171,8 @@ func newView(r *raw) (*view, error) {
 		Copies:    make(map[int]bool),
 		Codes:     make(map[Code]bool),
 		Rev:       r.rev,
+
+		Certificates: make(map[string]Certificate),
 	}}
 	for _, kv := range r.kvs {
 		if err := v.set(r, kv); err != nil {
@@ -183,10 +188,16 @@ func newView(r *raw) (*view, error) {
 // clone copies the maps that the events are going to change.
 func (v *view) clone(events []KeyEvent) *view {
 	n := &view{State: v.State, next: make(chan struct{})}
-	var nodes, sets bool
+	var nodes, sets, certs bool
 	for _, ev := range events {
-		nodes = nodes || !strings.HasPrefix(ev.Key, copysetPrefix)
-		sets = sets || strings.HasPrefix(ev.Key, copysetPrefix)
+		switch {
+		case strings.HasPrefix(ev.Key, copysetPrefix):
+			sets = true
+		case strings.HasPrefix(ev.Key, certPrefix):
+			certs = true
+		default:
+			nodes = true
+		}
 	}
 	if nodes {
 		n.Nodes, n.Processes = maps.Clone(v.Nodes), maps.Clone(v.Processes)
@@ -194,6 +205,9 @@ func (v *view) clone(events []KeyEvent) *view {
 	}
 	if sets {
 		n.Copysets = maps.Clone(v.Copysets)
+	}
+	if certs {
+		n.Certificates = maps.Clone(v.Certificates)
 	}
 	return n
 }
@@ -229,6 +243,12 @@ func (v *view) set(r *raw, kv KeyValue) error {
 		err := decode(kv, &r)
 		v.Restored = &r
 		return err
+	case key == keyAuthorities:
+		var a Authorities
+		err := decode(kv, &a)
+		a.Rev = kv.Mod
+		v.Authorities = a
+		return err
 	case strings.HasPrefix(key, nodePrefix):
 		n, err := decodeNode(kv)
 		v.Nodes[n.ID] = n
@@ -243,6 +263,10 @@ func (v *view) set(r *raw, kv KeyValue) error {
 		var p Process
 		err := decode(kv, &p)
 		v.Processes[p.ID] = p
+		return err
+	case strings.HasPrefix(key, certPrefix):
+		c, err := decodeCertificate(kv)
+		v.Certificates[strings.TrimPrefix(key, certPrefix)] = c
 		return err
 	case strings.HasPrefix(key, electPrefix):
 		var s served
@@ -283,6 +307,8 @@ func (v *view) unset(r *raw, key string) {
 		if id.UnmarshalText([]byte(strings.TrimPrefix(key, processPrefix))) == nil {
 			delete(v.Processes, id)
 		}
+	case strings.HasPrefix(key, certPrefix):
+		delete(v.Certificates, strings.TrimPrefix(key, certPrefix))
 	case strings.HasPrefix(key, electPrefix):
 		delete(v.Leaders, strings.TrimPrefix(key, electPrefix))
 	case strings.HasPrefix(key, copiesPrefix):

@@ -16,6 +16,7 @@ type Switch struct {
 	mu struct {
 		sync.Mutex // held for memory work only
 		way        *way
+		held       chan struct{} // while calls wait for another way; closed with it
 	}
 }
 
@@ -41,69 +42,118 @@ func NewSwitch(kv KV) *Switch {
 func (s *Switch) Use(kv KV) {
 	next := &way{kv: kv, left: make(chan struct{})}
 	s.mu.Lock()
-	old := s.mu.way
-	s.mu.way = next
+	old, held := s.mu.way, s.mu.held
+	s.mu.way, s.mu.held = next, nil
 	s.mu.Unlock()
 	close(old.left)
+	if held != nil {
+		close(held)
+	}
+	old.calls.Wait()
+}
+
+// Hold has calls wait until Use gives them another way, or their contexts end, and
+// returns when those before have their answers. Use must follow soon.
+func (s *Switch) Hold() {
+	s.mu.Lock()
+	old := s.mu.way
+	if s.mu.held == nil {
+		s.mu.held = make(chan struct{})
+	}
+	s.mu.Unlock()
 	old.calls.Wait()
 }
 
 // enter returns the way to take; its calls are done when the caller has its
 // answer.
-func (s *Switch) enter() *way {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mu.way.calls.Add(1)
-	return s.mu.way
+func (s *Switch) enter(ctx context.Context) (*way, error) {
+	for {
+		s.mu.Lock()
+		w, held := s.mu.way, s.mu.held
+		if held == nil {
+			w.calls.Add(1)
+		}
+		s.mu.Unlock()
+		if held == nil {
+			return w, nil
+		}
+		select {
+		case <-held:
+		case <-ctx.Done():
+			return nil, fmt.Errorf("wait for a way to the store: %w: %w", ctx.Err(), atoll.ErrUnavailable)
+		}
+	}
 }
 
 // Get implements KV.
 func (s *Switch) Get(ctx context.Context, key string) (KeyValue, error) {
-	w := s.enter()
+	w, err := s.enter(ctx)
+	if err != nil {
+		return KeyValue{}, err
+	}
 	defer w.calls.Done()
 	return w.kv.Get(ctx, key)
 }
 
 // Range implements KV.
 func (s *Switch) Range(ctx context.Context, prefix, after string, limit int) ([]KeyValue, int64, error) {
-	w := s.enter()
+	w, err := s.enter(ctx)
+	if err != nil {
+		return nil, 0, err
+	}
 	defer w.calls.Done()
 	return w.kv.Range(ctx, prefix, after, limit)
 }
 
 // Txn implements KV.
 func (s *Switch) Txn(ctx context.Context, t Txn) (TxnResult, error) {
-	w := s.enter()
+	w, err := s.enter(ctx)
+	if err != nil {
+		return TxnResult{}, err
+	}
 	defer w.calls.Done()
 	return w.kv.Txn(ctx, t)
 }
 
 // Grant implements KV.
 func (s *Switch) Grant(ctx context.Context, ttl time.Duration) (LeaseID, error) {
-	w := s.enter()
+	w, err := s.enter(ctx)
+	if err != nil {
+		return 0, err
+	}
 	defer w.calls.Done()
 	return w.kv.Grant(ctx, ttl)
 }
 
 // KeepAlive implements KV.
 func (s *Switch) KeepAlive(ctx context.Context, id LeaseID) error {
-	w := s.enter()
+	w, err := s.enter(ctx)
+	if err != nil {
+		return err
+	}
 	defer w.calls.Done()
 	return w.kv.KeepAlive(ctx, id)
 }
 
 // Revoke implements KV.
 func (s *Switch) Revoke(ctx context.Context, id LeaseID) error {
-	w := s.enter()
+	w, err := s.enter(ctx)
+	if err != nil {
+		return err
+	}
 	defer w.calls.Done()
 	return w.kv.Revoke(ctx, id)
 }
 
 // Watch implements KV.
 func (s *Switch) Watch(ctx context.Context, prefix string, rev int64) <-chan WatchBatch {
-	w := s.enter()
-	defer w.calls.Done()
+	w, err := s.enter(ctx)
 	out := make(chan WatchBatch)
+	if err != nil {
+		close(out) // ctx has ended
+		return out
+	}
+	defer w.calls.Done()
 	ctx, stop := context.WithCancel(ctx)
 	in := w.kv.Watch(ctx, prefix, rev)
 	go func() { // ends with in, which ends with ctx

@@ -412,7 +412,7 @@ func (c *Catalog) tryRename(ctx context.Context, m Medium, to string, o RenameOp
 	var old *Medium
 	cmps, err := c.site(ctx, to, m.Owner, !o.NoParents)
 	if errors.Is(err, atoll.ErrExist) && o.Replace != nil {
-		cmps, old, err = c.replaced(ctx, w, to, *o.Replace, &t)
+		cmps, old, err = c.replaced(ctx, w, to, m.ID, *o.Replace, &t)
 	}
 	if err != nil {
 		return m, nil, false, err
@@ -423,14 +423,18 @@ func (c *Catalog) tryRename(ctx context.Context, m Medium, to string, o RenameOp
 	return m, old, ok, err
 }
 
-// replaced adds to a transaction what puts the medium of a name into the trash.
-func (c *Catalog) replaced(ctx context.Context, w, name string, note Trash, t *Txn) ([]Cmp, *Medium, error) {
+// replaced adds to a transaction what puts the medium of a name into the trash, to make
+// room for another one.
+func (c *Catalog) replaced(ctx context.Context, w, name string, by atoll.MediumID, note Trash, t *Txn) ([]Cmp, *Medium, error) {
 	e, err := c.entry(ctx, name)
 	if err != nil {
 		return nil, nil, err
 	}
 	if e.Medium == nil {
 		return nil, nil, fmt.Errorf("%q is a directory: %w", name, atoll.ErrExist)
+	}
+	if e.Medium.ID == by {
+		return nil, nil, fmt.Errorf("somebody else has just given it that name: %w", atoll.ErrConflict)
 	}
 	cmps, ops, old, err := c.discard(ctx, w, *e.Medium, note)
 	t.Then = append(t.Then, ops...)

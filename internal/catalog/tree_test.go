@@ -188,6 +188,9 @@ func renames(t *testing.T, p pair, m Medium) {
 	}
 	_, _, err = p.b.RenameMedium(p.ctx, m, "other", RenameOptions{})
 	wantErr(t, err, atoll.ErrConflict)
+	// Another process was quicker to give it the name, after this one had looked.
+	_, _, err = p.a.replaced(p.ctx, p.a.mark(), moved.Name, moved.ID, Trash{}, &Txn{})
+	wantErr(t, err, atoll.ErrConflict)
 	_, err = p.b.MediumByName(p.ctx, "x/y/v")
 	wantErr(t, err, atoll.ErrNotExist)
 	moved, old, err = p.a.RenameMedium(p.ctx, moved, "top", RenameOptions{Replace: &Trash{Source: "test"}})

@@ -31,10 +31,11 @@ const (
 // < rack.
 type Node struct {
 	ID          atoll.NodeID `json:"id"`
-	Disk        atoll.UUID   `json:"disk"`        // identity in the superblock
-	Incarnation atoll.UUID   `json:"incarnation"` // of the disk's contents
-	Process     atoll.UUID   `json:"process"`     // server process it last ran in
-	Addr        string       `json:"addr"`        // wire address
+	Disk        atoll.UUID   `json:"disk"`             // identity in the superblock
+	Incarnation atoll.UUID   `json:"incarnation"`      // of the disk's contents
+	Process     atoll.UUID   `json:"process"`          // server process it last ran in
+	Member      string       `json:"member,omitempty"` // server that it last belonged to
+	Addr        string       `json:"addr"`             // wire address
 	Host        string       `json:"host"`
 	Rack        string       `json:"rack,omitempty"`
 	State       NodeState    `json:"state"`
@@ -149,6 +150,14 @@ type Process struct {
 	Version string     `json:"version"`
 	Level   int        `json:"level,omitempty"` // newest format level that it knows
 	Started time.Time  `json:"started"`
+	Duty    Duty       `json:"duty,omitzero"`
+}
+
+// Duty is what a server has to do as an owner, as it last said.
+type Duty struct {
+	Media   int   `json:"media,omitempty"`   // that it has open
+	Work    int64 `json:"work,omitempty"`    // about requests a second to them, large ones counting as several
+	Leaving bool  `json:"leaving,omitempty"` // it is about to stop and takes no more
 }
 
 // MediumKind is what a medium is.
@@ -344,7 +353,13 @@ type BlockRef struct {
 type Head struct {
 	Medium  atoll.MediumID `json:"medium"`
 	Epoch   atoll.Epoch    `json:"epoch"`
-	Process atoll.UUID     `json:"process"` // owner; zero when cleanly closed
+	Process atoll.UUID     `json:"process"` // owner; zero when closed
+	// Clean says that whoever had it last has closed it, with all that was acknowledged,
+	// and that Process, if any, is the heir that is to open it now.
+	Clean bool `json:"clean,omitempty"`
+	// Since is the epoch from which on every owner had it from one that left it clean:
+	// what one of them acknowledged, even from memory, is there. 0: not known.
+	Since atoll.Epoch `json:"since,omitempty"`
 	// Manifest is the last manifest written; nil before the first.
 	Manifest *BlockRef `json:"manifest,omitempty"`
 	// Next is the ordinal that the next segment gets.

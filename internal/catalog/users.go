@@ -20,6 +20,7 @@ type User struct {
 	Hash    string    `json:"hash,omitempty"`   // of the password, as HashPassword makes it; empty: none
 	Strict  bool      `json:"strict,omitempty"` // whoever uses the name must prove the password
 	Admin   bool      `json:"admin,omitempty"`
+	Quota   int64     `json:"quota,omitempty"` // bytes that what the user owns may take, one copy; 0: no limit
 	Created time.Time `json:"created"`
 	Rev     int64     `json:"-"`
 }

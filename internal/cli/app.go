@@ -48,9 +48,10 @@ func New(app *App, version string) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "atoll",
 		Short: "Disks that remember, on storage that heals",
-		Long: `Atoll keeps block volumes on replicated storage nodes. One binary runs the
-cluster and talks to it: start with "atoll demo", or with "atoll server" and
-then "atoll volume create".`,
+		Long: `Atoll keeps block volumes, file systems and databases on storage nodes that
+replace each other, and remembers their versions. One binary runs the cluster
+and talks to it: start with "atoll demo", or with "atoll server" and then
+"atoll volume create", "atoll fs create" or redis-cli.`,
 		Version:       version,
 		SilenceUsage:  true,
 		SilenceErrors: true,
@@ -92,9 +93,9 @@ then "atoll volume create".`,
 	}
 	root.AddGroup(&cobra.Group{ID: "run", Title: "Run:"}, &cobra.Group{ID: "use", Title: "Use:"}, &cobra.Group{ID: "look", Title: "Look:"})
 	root.AddCommand(app.volumeCommand(), app.fsCommand(), app.dbCommand(), app.snapCommand(), app.nodeCommand(), app.statusCommand(), app.doctorCommand(),
-		app.configCommand(), app.tokenCommand(), app.userCommand(), app.taskCommand(), app.rbdCommand(), exitCodesHelp())
+		app.configCommand(), app.tokenCommand(), app.certificateCommand(), app.userCommand(), app.taskCommand(), app.rbdCommand(), exitCodesHelp())
 	root.AddCommand(app.controllerCommand(), app.topCommand(), app.eventsCommand(), app.supportCommand())
-	root.AddCommand(app.copyCommand(), app.consoleCommand())
+	root.AddCommand(app.copyCommand(), app.consoleCommand(), app.quotaCommand(), app.moveCommand())
 	root.AddCommand(app.verifyCommand())
 	root.AddCommand(app.treeCommands()...)
 	root.AddCommand(app.mediaCommands()...)
@@ -254,7 +255,7 @@ func (a *App) dial() (_ *api.Client, err error) {
 		}
 	}
 	token := os.Getenv("ATOLL_TOKEN")
-	if a.tokenFile != "" {
+	if a.tokenFile != "" && !strings.HasPrefix(addr, "unix:") {
 		b, err := os.ReadFile(a.tokenFile)
 		if err != nil {
 			return nil, fmt.Errorf("read token: %v: %w", err, atoll.ErrInvalid)

@@ -137,10 +137,6 @@ func (a *App) attach(cmd *cobra.Command, volume string, o attachOptions) error {
 
 // spawnHelper starts this program again as the helper and reads its first line.
 func (a *App) spawnHelper(volume string, o attachOptions) (attachment, error) {
-	self, err := os.Executable()
-	if err != nil {
-		return attachment{}, fmt.Errorf("find this program: %w", err)
-	}
 	args := []string{"volume", "attach", volume, "--foreground", "-o", "json", "--driver", o.driver}
 	if o.readOnly {
 		args = append(args, "--read-only")
@@ -151,34 +147,46 @@ func (a *App) spawnHelper(volume string, o attachOptions) (attachment, error) {
 	if a.tokenFile != "" {
 		args = append(args, "--token-file", a.tokenFile)
 	}
+	var at attachment
+	if err := startHelper(args, attachLog(volume), &at); err != nil {
+		return at, fmt.Errorf("attach %s: %w", volume, err)
+	}
+	return at, nil
+}
+
+// startHelper starts this program again, to go on when this process has ended, and reads
+// its first line, which is JSON. What else it says goes to the log.
+func startHelper(args []string, logPath string, first any) error {
+	self, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("find this program: %w", err)
+	}
 	helper := exec.Command(self, args...)
 	helper.Args[0] = "atoll" // under another name it may be another program
 	helper.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	logPath := attachLog(volume)
 	if err := os.MkdirAll(attachDir(), 0o700); err != nil {
-		return attachment{}, fmt.Errorf("make %s: %w", attachDir(), err)
+		return fmt.Errorf("make %s: %w", attachDir(), err)
 	}
 	logFile, err := os.Create(logPath)
 	if err != nil {
-		return attachment{}, fmt.Errorf("make the helper's log: %w", err)
+		return fmt.Errorf("make the helper's log: %w", err)
 	}
 	defer logFile.Close()
 	helper.Stderr = logFile
 	out, err := helper.StdoutPipe()
 	if err != nil {
-		return attachment{}, err
+		return err
 	}
 	if err := helper.Start(); err != nil {
-		return attachment{}, fmt.Errorf("start the helper: %w", err)
+		return fmt.Errorf("start the helper: %w", err)
 	}
 	line, err := bufio.NewReader(out).ReadBytes('\n')
-	var at attachment
-	if err != nil || json.Unmarshal(line, &at) != nil {
+	if err != nil || json.Unmarshal(line, first) != nil {
 		werr := helper.Wait()
 		text, _ := os.ReadFile(logPath)
-		return at, fmt.Errorf("attach %s: %w", volume, helperError(string(text), werr))
+		return helperError(string(text), werr)
 	}
-	return at, helper.Process.Release()
+	return helper.Process.Release()
 }
 
 // told is an error that a helper has told: its words and its kind.

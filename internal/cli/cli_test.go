@@ -18,7 +18,7 @@ import (
 
 func twoVolumes() []*atollv1.Volume {
 	return []*atollv1.Volume{
-		{Id: "0123456789abcdef", Name: "disk1", SizeBytes: 10 << 30, Replicas: 3, Cache: "writethrough", Created: timestamppb.Now(), Open: true, MappedBytes: proto.Int64(1 << 30), Connections: 16, Urls: []string{"nbd+unix:///disk1?socket=/run/atoll/nbd.sock", "nbd://127.0.0.1/disk1"}},
+		{Id: "0123456789abcdef", Name: "disk1", SizeBytes: 10 << 30, Replicas: 3, Server: "127.0.0.1:7400", Cache: "writethrough", Created: timestamppb.Now(), Open: true, MappedBytes: proto.Int64(1 << 30), Connections: 16, Urls: []string{"nbd+unix:///disk1?socket=/run/atoll/nbd.sock", "nbd://127.0.0.1/disk1"}},
 		{Name: "projects/build-cache", SizeBytes: 64 << 40, Replicas: 1, Cache: "writeback", Created: timestamppb.New(time.Now().Add(-1000 * time.Hour))},
 	}
 }
@@ -137,7 +137,7 @@ func TestTables(t *testing.T) {
 	}
 	_, out, _ := run(t, "volume", "ls")
 	lines := strings.Split(out, "\n")
-	if at := strings.Index(lines[0], "CACHE"); at < 0 || strings.Index(lines[1], "writethrough") != at || strings.Index(lines[2], "writeback") != at {
+	if at := strings.Index(lines[0], "SERVER"); at < 0 || strings.Index(lines[1], "127.0.0.1:7400") != at || !strings.Contains(lines[2], "-  ") {
 		t.Errorf("columns:\n%s", out)
 	}
 	if end := strings.Index(lines[0], "SIZE") + 4; !strings.HasSuffix(lines[1][:end], "10 GiB") || !strings.HasSuffix(lines[2][:end], "64 TiB") {

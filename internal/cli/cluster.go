@@ -45,9 +45,13 @@ nodes are left. Start the server on the directory afterwards, best at the
 address of one of the lost controllers; else start the servers that are left
 with --join and its address. When the storage nodes are back, the cluster
 compares the backup with what they hold, and goes on from the newest state of
-every volume.`,
-		Args:    cobra.ExactArgs(1),
-		Example: "  atoll cluster restore atoll.meta --data /var/lib/atoll\n  atoll server --data /var/lib/atoll --listen 10.0.0.1:7400",
+every volume.
+
+With --etcd and without --data it only fills an external etcd that lost its
+data. Stop the servers before, and start them again as they are afterwards.`,
+		Args: cobra.ExactArgs(1),
+		Example: "  atoll cluster restore atoll.meta --data /var/lib/atoll\n  atoll server --data /var/lib/atoll --listen 10.0.0.1:7400\n" +
+			"  atoll cluster restore atoll.meta --etcd http://10.0.0.8:2379",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			f, err := os.Open(args[0])
 			if err != nil {
@@ -63,7 +67,7 @@ every volume.`,
 	}
 	r.Flags().StringVar(&data, "data", "", "new directory for the server's data")
 	r.Flags().StringSliceVar(&etcd, "etcd", nil, "endpoints of an external etcd to fill, which is empty")
-	_ = r.MarkFlagRequired("data") // fails only for a flag that is not there
+	r.MarkFlagsOneRequired("data", "etcd")
 	cmd.AddCommand(r)
 	return cmd
 }

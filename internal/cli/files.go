@@ -67,30 +67,38 @@ func (a *App) withFiles(cmd *cobra.Command) *cobra.Command {
 	add(a.fileCat())
 	add(a.fileMkdir())
 	add(a.fileUsage())
+	add(a.fileStats())
 	add(a.fileDiff())
 	add(a.fileQuota())
+	add(a.fileTrash())
 	for _, c := range cmd.Commands() {
-		switch c.Name() {
-		case "ls":
+		if c.Name() == "ls" {
 			c.Use, c.Short = "ls [NAME:/PATH]", "List file systems, or a directory in one"
 			c.Example = "  atoll fs ls\n  atoll fs ls photos:/2024\n  atoll fs ls photos@monday:/ -r"
 			var deep bool
 			c.Flags().BoolVarP(&deep, "recursive", "r", false, "also what is in directories below")
 			forPaths(c, func(cmd *cobra.Command, args []fileSpec) error { return a.listFiles(cmd, args, deep) })
-		case "rm":
-			c.Use, c.Short = "rm NAME|NAME:/PATH...", "Remove file systems (to the trash), or files in one"
-			c.Example += "\n  atoll fs rm photos:/old.jpg\n  atoll fs rm -r photos:/2019"
-			var deep bool
-			c.Flags().BoolVarP(&deep, "recursive", "r", false, "of files: also directories with what is in them")
-			forPaths(c, func(cmd *cobra.Command, args []fileSpec) error { return a.removeFiles(cmd, args, deep) })
-		case "restore":
-			c.Use, c.Short = "restore NAME@VERSION[:/PATH]", "Take a file system, or files in it, back to a version"
-			c.Long += "\n\nWith a path only that comes back: a file in the place of what it is now; of a\ndirectory everything that the version has, and what is new stays."
-			c.Example += "\n  atoll fs restore photos@monday:/2024/a.jpg"
-			forPaths(c, a.restoreFiles)
 		}
+		a.withPaths(kindFS, c)
 	}
 	return cmd
+}
+
+// withPaths lets a command that removes or restores media do so with files in them, too.
+func (a *App) withPaths(k kind, c *cobra.Command) {
+	switch c.Name() {
+	case "rm":
+		c.Use, c.Short = "rm NAME|NAME:/PATH...", "Remove "+k.plural+" (to the trash), or files in them"
+		c.Example += fmt.Sprintf("\n  %s rm photos:/old.jpg\n  %[1]s rm -r photos:/2019", k.command())
+		var deep bool
+		c.Flags().BoolVarP(&deep, "recursive", "r", false, "of files: also directories with what is in them")
+		forPaths(c, func(cmd *cobra.Command, args []fileSpec) error { return a.removeFiles(cmd, args, deep) })
+	case "restore":
+		c.Use, c.Short = "restore NAME@VERSION[:/PATH]", "Take a "+k.name+", or files in it, back to a version"
+		c.Long += "\n\nWith a path only that comes back: a file in the place of what it is now; of a\ndirectory everything that the version has, and what is new stays."
+		c.Example += fmt.Sprintf("\n  %s restore photos@monday:/2024/a.jpg", k.command())
+		forPaths(c, a.restoreFiles)
+	}
 }
 
 // forPaths lets a command do something else when its arguments are paths in file systems.

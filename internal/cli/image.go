@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/rbdstream"
 	"github.com/atollstore/atoll/internal/transfer"
 )
@@ -314,6 +315,11 @@ func (s *state) ID() string { return s.id }
 // ReadAt implements transfer.State.
 func (s *state) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return s.disk.ReadAt(ctx, p, off)
+}
+
+// Fetch is as of transfer.NBD.
+func (s *state) Fetch(ctx context.Context, off int64, n int) (*host.Buffer, error) {
+	return s.disk.Fetch(ctx, off, n)
 }
 
 // Holes implements transfer.State.

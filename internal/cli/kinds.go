@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -71,21 +72,27 @@ func (a *App) kindCommand(k kind, special ...*cobra.Command) *cobra.Command {
 // mediaCommands are those for media of all kinds.
 func (a *App) mediaCommands() []*cobra.Command {
 	any := kind{"", "medium", "media", "disk1"}
-	cmds := []*cobra.Command{a.volumeBackup(), a.volumeVersions(), a.volumeRelease(), a.volumeRestore(), a.volumeClone()}
+	cmds := []*cobra.Command{a.volumeInfo(), a.volumeRemove(), a.volumeBackup(), a.volumeVersions(), a.volumeRelease(), a.volumeRestore(), a.volumeClone(), a.volumeSchedule()}
 	for _, c := range cmds {
 		any.reword(c)
+		a.withPaths(any, c)
+		c.Aliases = slices.DeleteFunc(c.Aliases, func(s string) bool { return s == "status" }) // another command's name
 		c.GroupID, c.ValidArgsFunction = "use", a.completeArgs
 	}
-	return cmds
+	trash := a.volumeTrash()
+	for _, c := range append(trash.Commands(), trash) {
+		any.reword(c)
+	}
+	trash.GroupID = "use"
+	return append(cmds, trash)
 }
+
+// command is what the kind's commands begin with.
+func (k kind) command() string { return strings.TrimSpace("atoll " + k.word) }
 
 // reword lets the help of a command for volumes speak of the kind.
 func (k kind) reword(c *cobra.Command) {
-	command := "atoll " + k.word
-	if k.word == "" {
-		command = "atoll"
-	}
-	r := strings.NewReplacer("atoll volume", command, "volumes", k.plural, "Volumes", k.plural, "volume", k.name, "disk1", k.example)
+	r := strings.NewReplacer("atoll volume", k.command(), "volumes", k.plural, "Volumes", k.plural, "volume", k.name, "disk1", k.example)
 	c.Short, c.Long, c.Example = r.Replace(c.Short), r.Replace(c.Long), r.Replace(c.Example)
 }
 
@@ -146,9 +153,9 @@ func (a *App) kindList(k kind) *cobra.Command {
 						if v.Open {
 							used, versions = a.size(v.GetMappedBytes()), fmt.Sprint(v.GetVersions())
 						}
-						rows = append(rows, []string{v.Name, used, versions, redundancy(v), orDash(v.Owner), ago(v.Created.AsTime())})
+						rows = append(rows, []string{v.Name, used, versions, redundancy(v), orDash(v.Owner), orDash(v.Server), ago(v.Created.AsTime())})
 					}
-					a.table([]string{"NAME", ">USED", ">VERSIONS", "KEPT", "OWNER", ">AGE"}, rows)
+					a.table([]string{"NAME", ">USED", ">VERSIONS", "KEPT", "OWNER", "SERVER", ">AGE"}, rows)
 					if len(rows) == 0 {
 						a.hint("no %s yet; make one with: atoll %s create %s", k.plural, k.word, k.example)
 					}

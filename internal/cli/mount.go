@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,7 +20,7 @@ import (
 
 // mountCommands are "atoll mount" and "atoll umount".
 func (a *App) mountCommands() []*cobra.Command {
-	var readOnly, force bool
+	var readOnly, force, client, foreground, remount bool
 	var flags string
 	mount := &cobra.Command{
 		Use:   "mount [NAME[@VERSION][:/DIRECTORY] DIR]",
@@ -28,8 +29,14 @@ func (a *App) mountCommands() []*cobra.Command {
 The server here serves the mount, and makes it again whenever it starts; "atoll
 umount" ends it for good. Without arguments the mounts of the server are listed.
 
-By its name mount.atoll this program is the helper of mount(8), also for /etc/fstab:
-ln -s /usr/bin/atoll /sbin/mount.atoll`,
+On a machine without a server, --server names one elsewhere, and --token-file its
+credential. A process that stays here serves the mount then, until "atoll umount"; after
+a restart of the machine /etc/fstab makes it again.
+
+By its names mount.atoll and mount.fuse.atoll this program is the helper of mount(8),
+also for /etc/fstab and systemd:
+ln -s /usr/bin/atoll /sbin/mount.atoll
+ln -s /usr/bin/atoll /sbin/mount.fuse.atoll`,
 		Example: "  atoll mount photos /mnt/photos\n  atoll mount photos@monday:/2024 /mnt/old",
 		GroupID: "use",
 		Args: func(_ *cobra.Command, args []string) error {
@@ -42,12 +49,24 @@ ln -s /usr/bin/atoll /sbin/mount.atoll`,
 			if len(args) == 0 {
 				return a.listMounts(cmd)
 			}
-			return a.mount(cmd, args[0], args[1], readOnly, flags)
+			name, path, _ := strings.Cut(args[0], ":")
+			dir, err := filepath.Abs(args[1])
+			if err != nil {
+				return err
+			}
+			req := &atollv1.MountRequest{Name: strings.TrimPrefix(name, "fs/"), Path: path, Dir: dir, ReadOnly: readOnly, Flags: flags, Remount: remount}
+			if foreground {
+				return a.serveMount(cmd.Context(), req)
+			}
+			return a.mount(cmd, args[0], req, client)
 		},
 		ValidArgsFunction: a.completeArgs,
 	}
 	mount.Flags().BoolVar(&readOnly, "read-only", false, "refuse writes")
-	mount.Flags().StringVar(&flags, "flags", "", "more of mount(8)'s options: nosuid, nodev, noexec, noatime, nodiratime, relatime")
+	mount.Flags().StringVar(&flags, "flags", "", "more of mount(8)'s options: nosuid, nodev, noexec, nosymfollow, noatime, nodiratime, relatime, sync")
+	mount.Flags().BoolVar(&remount, "remount", false, "give the mount that is there these options, and no others")
+	mount.Flags().BoolVar(&client, "client", false, "have a process here serve it, as for a server elsewhere")
+	mount.Flags().BoolVar(&foreground, "foreground", false, "with --client, be that process")
 	umount := &cobra.Command{
 		Use: "umount DIR", Aliases: []string{"unmount"},
 		Short:   "End a mount of a file system",
@@ -66,15 +85,19 @@ ln -s /usr/bin/atoll /sbin/mount.atoll`,
 	return []*cobra.Command{mount, umount}
 }
 
-func (a *App) mount(cmd *cobra.Command, what, dir string, readOnly bool, flags string) error {
-	name, path, _ := strings.Cut(what, ":")
-	dir, err := filepath.Abs(dir)
-	if err != nil {
-		return err
-	}
-	req := &atollv1.MountRequest{Name: strings.TrimPrefix(name, "fs/"), Path: path, Dir: dir, ReadOnly: readOnly, Flags: flags}
+func (a *App) mount(cmd *cobra.Command, what string, req *atollv1.MountRequest, client bool) error {
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-		m, err := c.Mounts.Mount(ctx, connect.NewRequest(req))
+		own := client || !c.Local()
+		if own && !req.Remount {
+			return a.clientMount(cmd, what, req)
+		}
+		m, err := connect.NewResponse(&atollv1.MountInfo{Name: req.Name, Path: req.Path, Dir: req.Dir, ReadOnly: req.ReadOnly}), atoll.ErrNotExist
+		if !own {
+			m, err = c.Mounts.Mount(ctx, connect.NewRequest(req))
+		}
+		if req.Remount && errors.Is(err, atoll.ErrNotExist) { // a process of its own serves it
+			err = remountHere(req)
+		}
 		if err != nil {
 			return err
 		}
@@ -86,6 +109,19 @@ func (a *App) mount(cmd *cobra.Command, what, dir string, readOnly bool, flags s
 	})
 }
 
+// remountHere gives a mount of another process other options, which that keeps.
+func remountHere(req *atollv1.MountRequest) error {
+	flags, err := fuse.ParseFlags(req.Flags)
+	if err != nil {
+		return err
+	}
+	name, _ := fuse.Found(req.Dir, time.Second)
+	if name == "" {
+		return fmt.Errorf("remount %s: no file system of Atoll is mounted there: %w", req.Dir, atoll.ErrNotExist)
+	}
+	return fuse.Remount(req.Dir, flags, req.ReadOnly || strings.Contains(name, "@"))
+}
+
 // forceWait is how long a server may take to end a mount in any case.
 const forceWait = 20 * time.Second
 
@@ -95,18 +131,27 @@ func (a *App) umount(cmd *cobra.Command, dir string, force bool) error {
 	if force && !cmd.Flags().Changed("timeout") {
 		a.timeout = forceWait
 	}
-	err := a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-		_, err := c.Mounts.Unmount(ctx, connect.NewRequest(&atollv1.UnmountRequest{Dir: dir, Force: force}))
-		return err
-	})
+	err := fmt.Errorf("unmount %s: no file system of Atoll is mounted there: %w", dir, atoll.ErrNotExist)
+	if a.serverHere() {
+		err = a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+			_, err := c.Mounts.Unmount(ctx, connect.NewRequest(&atollv1.UnmountRequest{Dir: dir, Force: force}))
+			return err
+		})
+	}
 	switch {
 	case errors.Is(err, atoll.ErrNotExist), errors.Is(err, atoll.ErrUnreachable), force && errors.Is(err, atoll.ErrTimeout):
 	default:
 		return err
 	}
 	name, served := fuse.Found(dir, time.Second)
-	if name == "" || served && !force {
+	if name == "" {
 		return err
+	}
+	if served && !force { // a process of its own serves it
+		if err := fuse.Leave(dir); err != nil {
+			return api.WithHint(err, "close what uses it (fuser -m "+dir+"), or add --force")
+		}
+		return nil
 	}
 	if cerr := fuse.Clear(dir); cerr != nil {
 		return cerr
@@ -117,20 +162,42 @@ func (a *App) umount(cmd *cobra.Command, dir string, force bool) error {
 	return nil
 }
 
+// serverHere tells whether the commands' server is on this machine and so may have mounts
+// here. For others neither they nor a credential are needed.
+func (a *App) serverHere() bool {
+	if a.server == "" {
+		return true
+	}
+	c, err := api.NewClient(a.server, api.Credential{}, nil)
+	return err != nil || c.Local() // who asks it gets that error
+}
+
 func (a *App) listMounts(cmd *cobra.Command) error {
-	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-		r, err := c.Mounts.ListMounts(ctx, connect.NewRequest(&atollv1.ListMountsRequest{}))
+	list := &atollv1.ListMountsResponse{}
+	if a.serverHere() {
+		err := a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+			r, err := c.Mounts.ListMounts(ctx, connect.NewRequest(&atollv1.ListMountsRequest{}))
+			if err == nil {
+				list = r.Msg
+			}
+			return err
+		})
 		if err != nil {
 			return err
 		}
-		return a.show(r.Msg, func() {
-			for _, m := range r.Msg.Mounts {
-				what := m.Name
-				if m.Path != "" {
-					what += ":/" + m.Path
-				}
-				fmt.Fprintf(a.Out, "%s on %s (%s)\n", what, m.Dir, m.State)
+	}
+	for dir, name := range fuse.Mounted() {
+		if !slices.ContainsFunc(list.Mounts, func(m *atollv1.MountInfo) bool { return m.Dir == dir }) {
+			list.Mounts = append(list.Mounts, &atollv1.MountInfo{Name: name, Dir: dir, State: "mounted by another process"})
+		}
+	}
+	return a.show(list, func() {
+		for _, m := range list.Mounts {
+			what := m.Name
+			if m.Path != "" {
+				what += ":/" + m.Path
 			}
-		})
+			fmt.Fprintf(a.Out, "%s on %s (%s)\n", what, m.Dir, m.State)
+		}
 	})
 }

@@ -7,10 +7,13 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/atollstore/atoll/internal/gateway/fuse"
 )
 
 // IsMountHelper tells whether the program was called as mount(8) calls the helper of a
-// type of file systems: /sbin/mount.atoll is another name of the program.
+// type of file systems: /sbin/mount.atoll is another name of the program. For what is mounted
+// already mount(8) has the type from the kernel, which says fuse.atoll.
 func IsMountHelper(program string) bool {
 	name := filepath.Base(program)
 	return name == "mount.atoll" || name == "mount.fuse.atoll"
@@ -30,6 +33,7 @@ func RunMountHelper(ctx context.Context, app *App, root *cobra.Command, args []s
 func helperArgs(args []string) ([]string, error) {
 	out := []string{"mount", "--quiet"}
 	var places, flags []string
+	sloppy := false
 	for i := 0; i < len(args); i++ {
 		switch arg := args[i]; {
 		case arg == "-o" && i+1 < len(args):
@@ -39,7 +43,9 @@ func helperArgs(args []string) ([]string, error) {
 				switch {
 				case name == "ro":
 					out = append(out, "--read-only")
-				case name == "server", name == "timeout":
+				case name == "remount":
+					out = append(out, "--remount")
+				case name == "server", name == "timeout", name == "token-file", name == "ca-file":
 					out = append(out, "--"+name, value)
 				case slices.Contains(ownToMount, name), strings.HasPrefix(name, "x-"), strings.HasPrefix(name, "X-"):
 				default:
@@ -54,12 +60,16 @@ func helperArgs(args []string) ([]string, error) {
 			if strings.Contains(arg, "r") {
 				out = append(out, "--read-only")
 			}
+			sloppy = sloppy || strings.Contains(arg, "s")
 		default:
 			places = append(places, arg)
 		}
 	}
 	if len(places) != 2 {
 		return nil, usagef("want NAME[@VERSION][:/DIRECTORY] DIR [-o OPTIONS], as mount(8) gives them; got %s", count(len(places), "place"))
+	}
+	if sloppy { // what is not known is left out
+		flags = slices.DeleteFunc(flags, func(o string) bool { _, err := fuse.ParseFlags(o); return err != nil })
 	}
 	if len(flags) > 0 {
 		out = append(out, "--flags", strings.Join(flags, ","))
@@ -69,4 +79,6 @@ func helperArgs(args []string) ([]string, error) {
 
 // ownToMount are options that say nothing to a file system, or what holds anyway.
 var ownToMount = []string{"", "rw", "defaults", "auto", "noauto", "nofail", "_netdev", "user", "nouser", "users", "owner", "group",
-	"suid", "dev", "exec", "atime", "diratime", "async", "comment"}
+	"suid", "dev", "exec", "atime", "diratime", "async", "comment", "symfollow",
+	// What every mount has; mount(8) repeats it for a remount.
+	"default_permissions", "allow_other", "user_id", "group_id", "max_read", "rootmode"}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -42,6 +43,31 @@ func TestTopPicture(t *testing.T) {
 	// A volume that moved, or was opened anew, begins at zero.
 	if p := rates(load(at, 3000), load(at.Add(time.Second), 10)); p.Volumes[0].Reads != 40 {
 		t.Errorf("after a new begin %+v", p.Volumes[0])
+	}
+}
+
+// What is done to files: rates and means over the interval, from zero if the file system was
+// opened anew.
+func TestFileRates(t *testing.T) {
+	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	load := func(at time.Time, n uint64) *atollv1.GetLoadResponse {
+		return &atollv1.GetLoadResponse{Time: timestamppb.New(at), Media: []*atollv1.MediumLoad{
+			{Name: "disk1", Server: "a"},
+			{Name: "photos", Server: "b", Operations: []*atollv1.OperationLoad{{Name: "read", Count: n, Took: durationpb.New(time.Duration(n) * time.Millisecond)}, {Name: "write"}}},
+		}}
+	}
+	p := fileRates("photos", load(at, 1000), load(at.Add(2*time.Second), 3000))
+	if p == nil || p.Operations[0] != (fileRate{"read", 1000, time.Millisecond}) || p.Operations[1] != (fileRate{"write", 0, 0}) {
+		t.Errorf("rates %+v", p)
+	}
+	if text := p.text(); !strings.Contains(text, "photos on b  1000 op/s") || !strings.Contains(text, "1ms") {
+		t.Error(text)
+	}
+	if p := fileRates("photos", load(at, 3000), load(at.Add(time.Second), 10)); p.Operations[0].Rate != 10 {
+		t.Errorf("after a new begin %+v", p)
+	}
+	if p := fileRates("disk1", load(at, 1), load(at, 1)); p != nil {
+		t.Errorf("a volume has files: %+v", p)
 	}
 }
 

@@ -44,7 +44,16 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	if n := s.NodesTotal - s.NodesUp; n > 0 {
 		down = fmt.Sprintf(" (%d down)", n)
 	}
-	fmt.Fprintf(a.Out, "%s   %s%s, %s\n", strings.ToUpper(s.Health), count(int(s.NodesTotal), "node"), down, count(int(s.Volumes), "volume"))
+	media := count(int(s.Volumes), "volume")
+	for _, k := range []struct {
+		n    int32
+		what string
+	}{{s.FileSystems, "file system"}, {s.Databases, "database"}} {
+		if k.n > 0 {
+			media += ", " + count(int(k.n), k.what)
+		}
+	}
+	fmt.Fprintf(a.Out, "%s   %s%s, %s\n", strings.ToUpper(s.Health), count(int(s.NodesTotal), "node"), down, media)
 	for _, r := range s.Reasons {
 		fmt.Fprintf(a.Out, "  - %s\n", r)
 	}
@@ -70,6 +79,9 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 		fmt.Fprintf(a.Out, "server     %s, pid %d, up %s, %s%s\n", p.Host, p.Pid, ago(p.Started.AsTime()), strings.Join(p.Roles, "+"), mark)
 		if p.Nbd != "" {
 			fmt.Fprintf(a.Out, "           api %s   nbd %s\n", p.Api, p.Nbd)
+		}
+		if p.Media > 0 {
+			fmt.Fprintf(a.Out, "           owner of %s, about %s/s\n", plural(int(p.Media), "open medium", "open media"), count(int(p.Work), "request"))
 		}
 	}
 	fmt.Fprintf(a.Out, "cluster    %s   atoll %s\n", s.ClusterId, s.Version)
@@ -277,6 +289,37 @@ func (a *App) tokenCommand() *cobra.Command {
 		},
 	}
 	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "how long the token is valid, at most 24h")
-	cmd.AddCommand(create)
+	cmd.AddCommand(create, &cobra.Command{
+		Use:     "ls",
+		Aliases: []string{"list"},
+		Short:   "List the tokens that were not used yet",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+				r, err := c.Members.ListTokens(ctx, connect.NewRequest(&atollv1.ListTokensRequest{}))
+				if err != nil {
+					return err
+				}
+				return showList(a, r.Msg, r.Msg.Tokens, func() {
+					var rows [][]string
+					for _, t := range r.Msg.Tokens {
+						rows = append(rows, []string{t.Id, shortTime(t.Created.AsTime()), shortTime(t.Expires.AsTime())})
+					}
+					a.table([]string{"ID", "CREATED", "UNTIL"}, rows)
+				})
+			})
+		},
+	}, &cobra.Command{
+		Use:     "revoke TOKEN",
+		Short:   "Take back a token that was not used yet",
+		Args:    cobra.ExactArgs(1),
+		Example: "  atoll token revoke 5f0c7f0b9d3e2a41",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+				_, err := c.Members.RevokeToken(ctx, connect.NewRequest(&atollv1.RevokeTokenRequest{Id: args[0]}))
+				return err
+			})
+		},
+	})
 	return cmd
 }

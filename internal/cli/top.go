@@ -31,15 +31,24 @@ picture after another.`,
 		Args:    cobra.NoArgs,
 		Example: "  atoll top\n  atoll top -n 1\n  atoll top -o jsonl | jq .volumes[0]",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if every < 100*time.Millisecond {
-				return usagef("interval %s: want at least 100ms", every)
-			}
-			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.top(ctx, c, every, rounds) })
+			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+				return a.watch(ctx, c, every, rounds, func(before, now *atollv1.GetLoadResponse) error {
+					p := rates(before, now)
+					if st, err := c.Cluster.GetStatus(ctx, connect.NewRequest(&atollv1.GetStatusRequest{})); err == nil {
+						p.Health = st.Msg.Health
+					}
+					return a.showScreen(p, p.text)
+				})
+			})
 		},
 	}
-	cmd.Flags().DurationVar(&every, "every", 2*time.Second, "time between pictures, over which rates are reckoned")
-	cmd.Flags().IntVarP(&rounds, "rounds", "n", 0, "end after so many pictures; 0 for none")
+	watchFlags(cmd, &every, &rounds)
 	return cmd
+}
+
+func watchFlags(cmd *cobra.Command, every *time.Duration, rounds *int) {
+	cmd.Flags().DurationVar(every, "every", 2*time.Second, "time between pictures, over which rates are reckoned")
+	cmd.Flags().IntVarP(rounds, "rounds", "n", 0, "end after so many pictures; 0 for none")
 }
 
 // picture is what top shows: rates over an interval.
@@ -71,7 +80,11 @@ type nodeRate struct {
 	P99       time.Duration `json:"appendP99Nanoseconds"`
 }
 
-func (a *App) top(ctx context.Context, c *api.Client, every time.Duration, rounds int) error {
+// watch looks at what all media do again and again, and calls show with each two looks.
+func (a *App) watch(ctx context.Context, c *api.Client, every time.Duration, rounds int, show func(before, now *atollv1.GetLoadResponse) error) error {
+	if every < 100*time.Millisecond {
+		return usagef("interval %s: want at least 100ms", every)
+	}
 	look := func() (*atollv1.GetLoadResponse, error) {
 		ctx, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
@@ -100,14 +113,10 @@ func (a *App) top(ctx context.Context, c *api.Client, every time.Duration, round
 		if err != nil {
 			return err
 		}
-		p := rates(before, now)
-		before = now
-		if st, err := c.Cluster.GetStatus(ctx, connect.NewRequest(&atollv1.GetStatusRequest{})); err == nil {
-			p.Health = st.Msg.Health
-		}
-		if err := a.showPicture(p); err != nil || n == rounds {
+		if err := show(before, now); err != nil || n == rounds {
 			return err
 		}
+		before = now
 	}
 }
 
@@ -145,7 +154,9 @@ func rates(before, now *atollv1.GetLoadResponse) picture {
 	return p
 }
 
-func (a *App) showPicture(p picture) error {
+// showScreen shows a picture, on a terminal in the place of the last; text draws it in so
+// many lines.
+func (a *App) showScreen(p any, text func(lines int) string) error {
 	if a.output != "table" {
 		return a.plain(p)
 	}
@@ -158,7 +169,7 @@ func (a *App) showPicture(p picture) error {
 			return err
 		}
 	}
-	_, err := fmt.Fprint(a.Out, p.text(lines))
+	_, err := fmt.Fprint(a.Out, text(lines))
 	return err
 }
 

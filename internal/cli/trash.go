@@ -65,7 +65,7 @@ func (a *App) moved(name, id string, expires *timestamppb.Timestamp) {
 		until = ", kept until " + expires.AsTime().Local().Format("2006-01-02 15:04")
 	}
 	fmt.Fprintf(a.Out, "%s is in the trash%s\n", name, until)
-	a.hint("undo with: atoll volume trash restore %s", id)
+	a.hint("undo with: atoll trash restore %s", id)
 }
 
 // listTrash fetches what is in the trash.
@@ -98,13 +98,17 @@ func (a *App) trashList() *cobra.Command {
 				return showList(a, &atollv1.ListTrashResponse{Entries: all}, all, func() {
 					rows := make([][]string, 0, len(all))
 					for _, e := range all {
-						rows = append(rows, []string{shortID(e.Id, all), a.size(e.SizeBytes), shortTime(e.Removed.AsTime()), expiry(e.Expires), e.Path})
+						size := "-"
+						if e.Kind == "volume" {
+							size = a.size(e.SizeBytes)
+						}
+						rows = append(rows, []string{shortID(e.Id, all), e.Kind, size, shortTime(e.Removed.AsTime()), expiry(e.Expires), e.Path})
 					}
 					if len(rows) == 0 {
 						a.hint("the trash is empty")
 						return
 					}
-					a.table([]string{"ID", ">SIZE", "REMOVED", "EXPIRES", "NAME"}, rows)
+					a.table([]string{"ID", "KIND", ">SIZE", "REMOVED", "EXPIRES", "NAME"}, rows)
 				})
 			})
 		},
@@ -157,7 +161,7 @@ func findTrash(ctx context.Context, c *api.Client, word string) (*atollv1.TrashE
 	case matches > 1:
 		return nil, usagef("%q is the beginning of %d ids", word, matches)
 	}
-	return nil, api.WithHint(fmt.Errorf("%q in the trash: %w", word, atoll.ErrNotExist), `"atoll volume trash ls" lists what is there`)
+	return nil, api.WithHint(fmt.Errorf("%q in the trash: %w", word, atoll.ErrNotExist), `"atoll trash ls" lists what is there`)
 }
 
 func (a *App) trashRestore() *cobra.Command {

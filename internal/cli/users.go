@@ -23,7 +23,7 @@ import (
 
 func (a *App) userCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "user", Short: "Manage users: the owners of volumes", GroupID: "use"}
-	cmd.AddCommand(a.userAdd(), a.userList(), a.userPassword(), a.userCertificate(), a.userRemove())
+	cmd.AddCommand(a.userAdd(), a.userList(), a.userPassword(), a.userQuota(), a.userCertificate(), a.userRemove())
 	return cmd
 }
 
@@ -107,9 +107,13 @@ func (a *App) userList() *cobra.Command {
 				return showList(a, r.Msg, r.Msg.Users, func() {
 					rows := make([][]string, 0, len(r.Msg.Users))
 					for _, u := range r.Msg.Users {
-						rows = append(rows, []string{u.Name, yesNo(u.HasPassword), yesNo(u.Strict), yesNo(u.Admin), shortTime(u.Created.AsTime())})
+						quota := "-"
+						if u.QuotaBytes > 0 {
+							quota = a.size(u.QuotaBytes)
+						}
+						rows = append(rows, []string{u.Name, yesNo(u.HasPassword), yesNo(u.Strict), yesNo(u.Admin), a.size(u.UsedBytes), quota, shortTime(u.Created.AsTime())})
 					}
-					a.table([]string{"NAME", "PASSWORD", "STRICT", "ADMIN", "CREATED"}, rows)
+					a.table([]string{"NAME", "PASSWORD", "STRICT", "ADMIN", ">USED", ">QUOTA", "CREATED"}, rows)
 				})
 			})
 		},

@@ -138,10 +138,11 @@ func TestVersionVerbs(t *testing.T) {
 		{"snap rm disk1@mondy", 3, "", `did you mean "disk1@monday"?`},
 		{"volume rm disk1@monday", 2, "", "atoll snap rm disk1@monday"},
 		{"snap purge disk1", 2, "", "--yes"},
-		{"volume rm disk1", 0, "disk1 is in the trash, kept until ", "undo with: atoll volume trash restore 0123456789abcdef"},
+		{"volume rm disk1", 0, "disk1 is in the trash, kept until ", "undo with: atoll trash restore 0123456789abcdef"},
 		{"volume rm disk1 --now --yes", 0, "deleted disk1 (5 MiB in each copy)", ""},
 		{"volume trash restore disk1", 0, "0123456789abcdef is back", ""}, // the newest of that name
-		{"volume trash restore fedc", 0, "fedcba9876543210 is back", ""},
+		{"rm disk1", 0, "disk1 is in the trash", "atoll trash restore"},
+		{"trash restore fedc", 0, "fedcba9876543210 is back", ""},
 		{"volume trash restore 0123", 2, "", "the beginning of 2 ids"},
 		{"volume trash restore nope", 3, "", "trash ls"},
 		{"volume limits disk1 --iops 100:200:10s --bytes 1M", 0, "iops     100    200       10", ""},

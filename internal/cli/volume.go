@@ -267,7 +267,7 @@ func (a *App) volumeRemove() *cobra.Command {
 		Aliases: []string{"remove", "delete"},
 		Short:   "Move volumes to the trash, or with --now delete them for good",
 		Long: `Move volumes with all their versions to the trash, from where they come back
-with "atoll volume trash restore" until they expire. With --now they are deleted
+with "atoll trash restore" until they expire. With --now they are deleted
 for good and their room is free soon; -n shows what would go. Clones stay.`,
 		Example: "  atoll volume rm disk1\n  atoll volume rm disk1 -n\n  atoll volume rm disk1 --now --yes",
 		Args:    someArgs("the name of at least one volume"),
@@ -335,23 +335,25 @@ func (a *App) confirm(format string, args ...any) (bool, error) {
 	return strings.EqualFold(answer, "y") || strings.EqualFold(answer, "yes"), nil
 }
 
-// didYouMean adds the nearest name of a volume, or of a version of one that
+// didYouMean adds the nearest name of a medium, or of a version of one that
 // exists, to a "does not exist".
 func (a *App) didYouMean(ctx context.Context, c *api.Client, what string, err error) error {
 	s, perr := parseSpec(what)
 	if !errors.Is(err, atoll.ErrNotExist) || perr != nil {
 		return err
 	}
-	r, lerr := c.Volumes.ListVolumes(ctx, connect.NewRequest(&atollv1.ListVolumesRequest{}))
-	if lerr != nil {
-		return err
-	}
-	names := make([]string, 0, len(r.Msg.Volumes))
-	for _, v := range r.Msg.Volumes {
-		if v.Name == s.name {
-			return didYouMeanVersion(ctx, c, s, err)
+	var names []string
+	for _, kind := range []string{"", kindFS.word, kindDB.word} {
+		r, lerr := c.Volumes.ListVolumes(ctx, connect.NewRequest(&atollv1.ListVolumesRequest{Kind: kind}))
+		if lerr != nil {
+			return err
 		}
-		names = append(names, v.Name)
+		for _, v := range r.Msg.Volumes {
+			if v.Name == s.name {
+				return didYouMeanVersion(ctx, c, s, err)
+			}
+			names = append(names, v.Name)
+		}
 	}
 	if best := nearest(s.name, names); best != "" && best != s.name {
 		s.name = best

@@ -34,7 +34,7 @@ func (a *App) volumeList() *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&long, "long", "l", false, "also owner and parent")
+	cmd.Flags().BoolVarP(&long, "long", "l", false, "also copies, owner and parent")
 	return cmd
 }
 
@@ -77,15 +77,15 @@ func (a *App) printVolumes(all []*atollv1.Volume, long bool, kept []*atollv1.Kep
 		if v.Open {
 			mapped, versions = a.size(v.GetMappedBytes()), fmt.Sprint(v.GetVersions())
 		}
-		row := []string{v.Name, a.size(v.SizeBytes), mapped, versions, fmt.Sprint(v.Replicas), v.Cache, fmt.Sprint(v.Connections), ago(v.Created.AsTime())}
+		row := []string{v.Name, a.size(v.SizeBytes), mapped, versions, fmt.Sprint(v.Connections), orDash(v.Server), ago(v.Created.AsTime())}
 		if long {
-			row = []string{v.Name, a.size(v.SizeBytes), mapped, versions, orDash(v.Owner), orDash(v.Schedule), orDash(namedParent(v.Parent, all, kept))}
+			row = []string{v.Name, a.size(v.SizeBytes), mapped, versions, fmt.Sprint(v.Replicas), orDash(v.Owner), orDash(v.Schedule), orDash(namedParent(v.Parent, all, kept))}
 		}
 		rows = append(rows, row)
 	}
-	headers := []string{"NAME", ">SIZE", ">MAPPED", ">VERSIONS", ">COPIES", "CACHE", ">CONNS", ">AGE"}
+	headers := []string{"NAME", ">SIZE", ">MAPPED", ">VERSIONS", ">CONNS", "SERVER", ">AGE"}
 	if long {
-		headers = []string{"NAME", ">SIZE", ">MAPPED", ">VERSIONS", "OWNER", "SCHEDULE", "PARENT"}
+		headers = []string{"NAME", ">SIZE", ">MAPPED", ">VERSIONS", ">COPIES", "OWNER", "SCHEDULE", "PARENT"}
 	}
 	a.table(headers, rows)
 	if len(rows) == 0 {
@@ -162,6 +162,9 @@ func (a *App) printVolume(v *atollv1.Volume) {
 	a.lineIf("versions", versionsLine(v))
 	a.lineIf("parent", v.Parent)
 	a.lineIf("schedule", v.Schedule)
+	if v.QuotaBytes > 0 {
+		a.line("quota", "%s", a.quotaLine(v.QuotaBytes, v.GetLiveBytes()))
+	}
 	if v.Limits != nil {
 		a.lineIf("limits", a.limitsLine(v.Limits))
 	}
@@ -215,6 +218,7 @@ func (a *App) printState(v *atollv1.Volume) {
 	case v.Parent != "" && err == nil: // by its id: it has no name any more
 		a.line("kept", "what it shares with its parent, which is removed; how much is not known yet")
 	}
+	a.lineIf("server", v.Server)
 	if !v.Open {
 		if v.ServedBy != "" {
 			a.line("state", "open on another server (process %s)", v.ServedBy)

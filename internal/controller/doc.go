@@ -50,6 +50,9 @@
 //     hosts, are replaced when nothing else is to be repaired. Then nodes are balanced: a copyset of the
 //     fullest goes to the emptiest while their use differs by more than 5 %.
 //
+//   - D8: Which server is to have a medium open is decided by the rules O1 to O3
+//     (owners.go).
+//
 // Copysets of K+M members, for the codes that media want, are made and repaired
 // like any others.
 package controller

@@ -144,6 +144,14 @@ type Usage struct {
 	Bytes int64 `json:"bytes"` // that they take, one copy
 }
 
+// Trash tells for how many days a file system keeps what is removed, 0 for none, and how
+// much was put back or had to stay.
+type Trash struct {
+	Days int `json:"days"`
+	Back int `json:"back,omitempty"`
+	Left int `json:"left,omitempty"`
+}
+
 // Quota bounds what is below a directory or what a user owns; 0 is no bound.
 type Quota struct {
 	Bytes int64 `json:"bytes"`
@@ -174,6 +182,10 @@ func (c *Change) Pack() {
 		c.RawPath = []byte(c.Path)
 	}
 }
+
+// MountProtocol is what a client asks an address of files to switch to: then the requests
+// of its kernel for a mount go over the connection, and the answers back.
+const MountProtocol = "atoll-mount"
 
 // Address returns the path of a server's address for a path in a file system, which is
 // named NAME or NAME@VERSION. It is escaped.

@@ -84,7 +84,12 @@ func drain(resp *http.Response) error {
 
 // object asks for one JSON object.
 func object[T any](ctx context.Context, t *Tree, p, query string) (v T, err error) {
-	resp, err := t.do(ctx, http.MethodGet, t.address(p, query), nil, nil, 0)
+	return answered[T](ctx, t, http.MethodGet, p, query)
+}
+
+// answered returns the JSON object that a request is answered with.
+func answered[T any](ctx context.Context, t *Tree, method, p, query string) (v T, err error) {
+	resp, err := t.do(ctx, method, t.address(p, query), nil, nil, 0)
 	if err != nil {
 		return v, err
 	}
@@ -193,6 +198,19 @@ func (t *Tree) Quota(ctx context.Context, p, user string) (Quota, error) {
 func (t *Tree) SetQuota(ctx context.Context, p, user string, q Quota) error {
 	query := fmt.Sprintf("quota&user=%s&bytes=%d&files=%d", url.QueryEscape(user), q.Bytes, q.Files)
 	return t.call(ctx, http.MethodPatch, p, query, nil, nil)
+}
+
+// Trash tells for how long the file system keeps what is removed.
+func (t *Tree) Trash(ctx context.Context) (Trash, error) { return object[Trash](ctx, t, "", "trash") }
+
+// SetTrash sets for how many days that is; 0 keeps nothing.
+func (t *Tree) SetTrash(ctx context.Context, days int) (Trash, error) {
+	return answered[Trash](ctx, t, http.MethodPatch, "", fmt.Sprintf("trash&days=%d", days))
+}
+
+// PutBack puts back what was removed in an hour, a directory of the trash.
+func (t *Tree) PutBack(ctx context.Context, hour string) (Trash, error) {
+	return answered[Trash](ctx, t, http.MethodPatch, "", "trash&back="+url.QueryEscape(hour))
 }
 
 // Open returns the bytes of a file from an offset on; n < 0 for all.

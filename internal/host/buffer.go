@@ -19,6 +19,7 @@ type Buffer struct {
 	n     int
 	class int
 	refs  atomic.Int32
+	free  func() // of memory that is not the pool's
 }
 
 const (
@@ -39,13 +40,29 @@ func Alloc(n int) *Buffer {
 	class := max(minClass, bits.Len(uint(max(n, 1)-1)))
 	b, _ := pools[class].Get().(*Buffer)
 	if b == nil {
-		raw := make([]byte, 1<<class+atoll.BlockSize-1)
-		skip := int(-uintptr(unsafe.Pointer(unsafe.SliceData(raw))) & (atoll.BlockSize - 1))
-		b = &Buffer{mem: raw[skip : skip+1<<class : skip+1<<class], class: class}
+		raw := make([]byte, 1<<class)
+		if misaligned(raw) != 0 { // the runtime does not promise what it does
+			raw = make([]byte, 1<<class+atoll.BlockSize-1)
+			raw = raw[-misaligned(raw)&(atoll.BlockSize-1):]
+		}
+		b = &Buffer{mem: raw[: 1<<class : 1<<class], class: class}
 	}
 	b.n = n
 	b.refs.Store(1)
 	return b
+}
+
+// Lent makes a buffer of memory that is somebody else's and can only be read.
+// The last Release calls free.
+func Lent(mem []byte, free func()) *Buffer {
+	b := &Buffer{mem: mem, n: len(mem), free: free}
+	b.refs.Store(1)
+	return b
+}
+
+// misaligned tells how many bytes after a multiple of 4096 the memory begins.
+func misaligned(p []byte) int {
+	return int(uintptr(unsafe.Pointer(unsafe.SliceData(p))) % atoll.BlockSize)
 }
 
 // Bytes returns the buffer's memory, of the length asked for. It is valid while
@@ -76,6 +93,10 @@ func (b *Buffer) Release() {
 	n := b.refs.Add(-1)
 	atoll.Assert(n >= 0, "buffer released twice")
 	if n > 0 {
+		return
+	}
+	if b.free != nil {
+		b.free()
 		return
 	}
 	if atoll.Invariants {

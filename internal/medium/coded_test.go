@@ -254,6 +254,25 @@ func TestEncodeFailure(t *testing.T) {
 	})
 }
 
+// TestEncodeDisbelieves: a node whose disk says that it has written and has not is found
+// out before the copies are given up.
+func TestEncodeDisbelieves(t *testing.T) {
+	inBubble(t, 5, func(t *testing.T, c *mediumtest.Cluster) {
+		b := codedBook(t, c.Owner("one"), "book", 3, 2) // on all nodes
+		putMany(t, b, 100, 0, 3000)
+		must(t, b.m.Roll(context.Background(), catalog.Hot))
+		must(t, b.checkpoint())
+		id := c.IDs()[2]
+		c.Disk(id).Inject(host.Rule{Ops: host.OpWrite, Path: "segments/*", Drop: true})
+		if _, err := b.encode(); err == nil {
+			t.Error("the shards count")
+		}
+		c.Disk(id).Heal()
+		must(t, b.check())
+		must(t, b.m.Close(context.Background()))
+	})
+}
+
 // TestMendCoded: damaged blocks of shards, of payload and of headers, are repaired
 // in place from the others, and lost shards made anew.
 func TestMendCoded(t *testing.T) {

@@ -125,7 +125,7 @@ func (m *Medium) codeRoom() atoll.BlockNo {
 // new segment that is coded as the policy says. It takes as many of them as fit,
 // the first at least, and returns how many. The coded segment counts from the
 // moment on in which a manifest has it and the places of its blocks, and that is
-// written when every shard is on stable storage and was read back; before, a
+// written when every shard is on stable storage; before, a
 // crash leaves only an unsealed segment that the next owner drops. The bytes of
 // the segments leave the nodes after the grace time. ErrUnavailable when there
 // are too few healthy nodes, ErrInvalid when the policy has no code.

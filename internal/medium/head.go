@@ -135,6 +135,13 @@ func headReleased(h catalog.Head) catalog.Head {
 	return h
 }
 
+// headLeft lets go of a medium that was closed in good order: clean says that nothing
+// that was acknowledged is lost. An heir, if there is one, owns it from then on.
+func headLeft(h catalog.Head, heir atoll.UUID, clean bool) catalog.Head {
+	h.Process, h.Clean = heir, clean
+	return h
+}
+
 func unsealedAt(h catalog.Head, seg atoll.SegmentID) int {
 	return slices.IndexFunc(h.Unsealed, func(u catalog.Unsealed) bool { return u.Seg == seg })
 }
@@ -145,7 +152,7 @@ func sealedAt(h catalog.Head, seg atoll.SegmentID) int {
 
 // sameHead reports whether two heads say the same, apart from their revision.
 func sameHead(a, b catalog.Head) bool {
-	same := a.Medium == b.Medium && a.Epoch == b.Epoch && a.Process == b.Process && a.Next == b.Next &&
+	same := a.Medium == b.Medium && a.Epoch == b.Epoch && a.Process == b.Process && a.Clean == b.Clean && a.Since == b.Since && a.Next == b.Next &&
 		slices.Equal(a.Unsealed, b.Unsealed) && slices.Equal(a.Dropped, b.Dropped) &&
 		fromBlockRef(a.Manifest) == fromBlockRef(b.Manifest)
 	return same && slices.EqualFunc(a.Sealed, b.Sealed, func(x, y catalog.Sealed) bool {

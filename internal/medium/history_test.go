@@ -349,7 +349,9 @@ func (h *history) lives(points int) {
 		}
 		h.log("crash %d at sync %d (%v): %v", h.life, at, mode, err)
 		for _, m := range h.books {
-			_ = m.b.m.Close(context.Background())
+			if m.b != nil { // else the power went while it was opened
+				_ = m.b.m.Close(context.Background())
+			}
 		}
 		h.c.StartAll(disks)
 		h.o = h.c.Owner(fmt.Sprintf("life%d", h.life))

@@ -96,7 +96,9 @@ type Medium struct {
 	tenure atomic.Pointer[tenure]
 	dead   atomic.Bool // the epoch or lease is lost, or the medium is closed
 	lost   chan struct{}
-	closed atomic.Bool
+	leaves atomic.Bool // Close has begun
+	closed atomic.Bool // nothing more is appended
+	unsure atomic.Bool // something that was acknowledged may be lost
 
 	stop   context.CancelFunc // ends the background work
 	keeps  chan struct{}      // something for keep to do
@@ -418,12 +420,22 @@ func (m *Medium) Update(ctx context.Context, change func(*catalog.Medium)) error
 	}
 }
 
+// Doubt notes that the kind could not write all that it has acknowledged. Close then
+// does not say that the medium was left clean.
+func (m *Medium) Doubt() { m.unsure.Store(true) }
+
 // Close makes what was appended durable, seals the open segments and gives the
 // medium up. After an error the lease keeps others out until it ends, and
 // nothing that was acknowledged is lost. The medium is unusable afterwards in
 // either case. The kind has stopped using it before.
-func (m *Medium) Close(ctx context.Context) error {
-	if m.closed.Swap(true) {
+func (m *Medium) Close(ctx context.Context) error { return m.HandOver(ctx, atoll.UUID{}) }
+
+// HandOver is Close, and makes another process the owner by the same change of the head:
+// nobody else can take the medium in between, and the heir opens it without waiting.
+// When the heir has no lease any more the medium is given up as by Close, and the error
+// is ErrUnreachable.
+func (m *Medium) HandOver(ctx context.Context, heir atoll.UUID) error {
+	if m.leaves.Swap(true) {
 		return nil
 	}
 	m.stop()
@@ -440,19 +452,23 @@ func (m *Medium) Close(ctx context.Context) error {
 		cancel()
 	})
 	var errs []error
+	if !m.dead.Load() { // of a medium that was open for a moment only, too, the log tells whose it is
+		errs = append(errs, m.writeNote(ctx))
+	}
+	m.closed.Store(true)
 	for i := range m.lanes {
 		errs = append(errs, m.closeLane(ctx, &m.lanes[i]))
 	}
 	err := errors.Join(errs...)
 	if !m.dead.Load() && err == nil {
-		err = m.own.change(ctx, func(h catalog.Head) (catalog.Head, error) { return headReleased(h), nil })
+		err = m.own.leave(ctx, heir, !m.unsure.Load())
 	}
 	m.lose(nil)
 	m.observe()
 	if err != nil {
 		return fmt.Errorf("close medium %v: %w", m.id, err)
 	}
-	m.log.Info("medium closed", "medium", m.id, "epoch", m.epoch)
+	m.log.Info("medium closed", "medium", m.id, "epoch", m.epoch, "heir", heir)
 	return nil
 }
 

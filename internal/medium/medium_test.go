@@ -311,6 +311,30 @@ func TestTakeover(t *testing.T) {
 	})
 }
 
+// TestDeletedWhileOpen closes a medium that somebody has deleted in the meantime: there is
+// nothing to wait for.
+func TestDeletedWhileOpen(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		o := c.Owner("a")
+		k := openToy(t, o, o.Create("toy", 64).ID)
+		must(t, k.put(1, 1))
+		rec := k.m.Info()
+		var err error
+		for _, rec.State = range []catalog.MediumState{catalog.MediumDetached, catalog.MediumDeleting} {
+			rec, err = o.Catalog.UpdateMedium(t.Context(), rec)
+			must(t, err)
+		}
+		must(t, o.Catalog.RemoveMedium(t.Context(), rec.ID))
+		begun := time.Now()
+		if err := k.m.Close(t.Context()); err == nil {
+			t.Error("closed as if it were there")
+		}
+		if took := time.Since(begun); took > time.Second {
+			t.Errorf("it takes %v", took)
+		}
+	})
+}
+
 // TestCatalogStalls has the catalog give no answer for longer than the owner may serve:
 // reads and appends wait, and go on when it answers, under the same epoch, whether the
 // lease lived or another session has to follow. Only a takeover in between ends it.

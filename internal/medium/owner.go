@@ -103,6 +103,43 @@ func (o *owner) change(ctx context.Context, step func(catalog.Head) (catalog.Hea
 	}
 }
 
+// leave lets go of a medium that is closed, or makes an heir its owner. It is the last
+// change. ErrUnreachable when the heir has no lease; nobody owns the medium then.
+func (o *owner) leave(ctx context.Context, heir atoll.UUID, clean bool) error {
+	if heir.IsZero() {
+		return o.change(ctx, func(h catalog.Head) (catalog.Head, error) { return headLeft(h, heir, clean), nil })
+	}
+	if err := acquire(ctx, o.sem); err != nil {
+		return fmt.Errorf("hand over: %w", err)
+	}
+	defer func() { <-o.sem }()
+	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 500*time.Millisecond) {
+		old := o.head()
+		_, err := o.catalog.SwapHead(ctx, headLeft(old, heir, clean))
+		if err == nil {
+			return nil
+		}
+		now, herr := o.catalog.Head(ctx, old.Medium)
+		switch {
+		case herr != nil: // to be asked again
+		case now.Process == heir:
+			return nil // which may have opened it already
+		case now.Epoch != old.Epoch:
+			return fmt.Errorf("hand over medium %v: epoch %v stands, ours is %v: %w", old.Medium, now.Epoch, old.Epoch, atoll.ErrFenced)
+		case errors.Is(err, atoll.ErrFenced):
+			if _, err := o.catalog.SwapHead(ctx, headLeft(now, atoll.UUID{}, clean)); err != nil {
+				return fmt.Errorf("give medium %v up: %w", old.Medium, err)
+			}
+			return fmt.Errorf("hand over medium %v: process %v has no lease: %w", old.Medium, heir, atoll.ErrUnreachable)
+		default:
+			o.put(now)
+		}
+		if err := sleep(ctx, pause); err != nil {
+			return fmt.Errorf("hand over medium %v: %w", old.Medium, err)
+		}
+	}
+}
+
 // added lists the copysets of the segments that want registers.
 func added(old, want catalog.Head) (into []atoll.CopysetID) {
 	for _, u := range want.Unsealed {
@@ -119,6 +156,11 @@ func added(old, want catalog.Head) (into []atoll.CopysetID) {
 // never came.
 func (o *owner) settle(ctx context.Context, want catalog.Head, cause error) (done bool, err error) {
 	got, err := o.catalog.Head(ctx, want.Medium)
+	if errors.Is(err, atoll.ErrNotExist) {
+		err = fmt.Errorf("change head of medium %v: it was deleted: %w", want.Medium, atoll.ErrFenced)
+		o.lose(err)
+		return false, err
+	}
 	if err != nil {
 		if ctx.Err() != nil {
 			return false, fmt.Errorf("change head of medium %v: %w", want.Medium, timeout(cause))

@@ -83,6 +83,15 @@ func (ca *CA) Cluster() atoll.UUID { return ca.cluster }
 // Hash returns the SHA-256 of the CA's certificate in hexadecimal, as in tokens.
 func (ca *CA) Hash() string { return certHash(ca.cert) }
 
+// DescribeCA tells when a CA's certificate was made and when it ends.
+func DescribeCA(certPEM []byte) (made, end time.Time, err error) {
+	c, err := parseCert(certPEM)
+	if err != nil {
+		return made, end, err
+	}
+	return issued(c), c.NotAfter, nil
+}
+
 // CertPEM returns the CA's certificate.
 func (ca *CA) CertPEM() []byte { return encodePEM(typeCert, ca.cert.Raw) }
 
@@ -117,7 +126,7 @@ func (ca *CA) IssueMember(g Grant, now time.Time) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newMember(der, key, ca.cert)
+	return newMember(der, key, []*x509.Certificate{ca.cert})
 }
 
 // IssueRequest makes a certificate for the key of a certificate request made by

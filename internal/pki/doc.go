@@ -12,6 +12,9 @@
 // within its time, and names its own cluster. A client can also demand a
 // certain member.
 //
+// A certificate can be revoked before its time ends: Identity.Revoke refuses it and ends
+// the connections that came in with it. Who is on that list is the caller's to know.
+//
 // A join token carries the hash of the CA's certificate and a secret:
 //
 //	A1<sha256 of the CA certificate, 64 hex digits>::<id>.<secret>

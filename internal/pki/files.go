@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/tls"
@@ -80,16 +81,23 @@ func newCA(cert *x509.Certificate, key *ecdsa.PrivateKey) (*CA, error) {
 	if !cert.IsCA || !key.PublicKey.Equal(cert.PublicKey) {
 		return nil, fmt.Errorf("key and certificate do not belong together: %w", atoll.ErrInvalid)
 	}
-	for _, u := range cert.URIs {
-		var cluster atoll.UUID
-		if u.Scheme == "atoll" && u.Path == "/ca" && cluster.UnmarshalText([]byte(u.Host)) == nil {
-			return &CA{cert, key, cluster}, nil
-		}
+	if cluster, is := clusterOf(cert); is {
+		return &CA{cert, key, cluster}, nil
 	}
 	return nil, fmt.Errorf("it names no cluster: %w", atoll.ErrInvalid)
 }
 
-// Save writes key, certificate and CA certificate into dir, which is made with
+// clusterOf returns the cluster whose authority a certificate is.
+func clusterOf(cert *x509.Certificate) (cluster atoll.UUID, is bool) {
+	for _, u := range cert.URIs {
+		if u.Scheme == "atoll" && u.Path == "/ca" && cert.IsCA && cluster.UnmarshalText([]byte(u.Host)) == nil {
+			return cluster, true
+		}
+	}
+	return cluster, false
+}
+
+// Save writes key, certificate and CA certificates into dir, which is made with
 // mode 0700 if absent, replacing what was there. Durable on return.
 func (m *Member) Save(dir string) error {
 	both := append(encodePEM(typeCert, m.leaf.Raw), m.CAPEM()...)
@@ -110,11 +118,11 @@ func LoadMember(dir string) (*Member, error) {
 	if leaf == nil || leaf.Type != typeCert {
 		return nil, fmt.Errorf("load member from %s: no certificate: %w", dir, atoll.ErrInvalid)
 	}
-	ca, err := parseCert(rest)
+	cas, err := parseCerts(rest)
 	if err != nil {
 		return nil, fmt.Errorf("load member from %s: %w", dir, err)
 	}
-	return newMember(leaf.Bytes, key, ca)
+	return newMember(leaf.Bytes, key, cas)
 }
 
 // ServerFiles makes a configuration for a server from files that the user
@@ -284,6 +292,19 @@ func parseCert(data []byte) (*x509.Certificate, error) {
 		return nil, fmt.Errorf("parse certificate: %w: %w", atoll.ErrInvalid, err)
 	}
 	return c, nil
+}
+
+// parseCerts returns all certificates of a text, at least one.
+func parseCerts(data []byte) (list []*x509.Certificate, err error) {
+	for len(list) == 0 || len(bytes.TrimSpace(data)) > 0 {
+		c, err := parseCert(data)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, c)
+		_, data = pem.Decode(data)
+	}
+	return list, nil
 }
 
 func encodePEM(kind string, der []byte) []byte {

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -16,17 +17,20 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
-// Member is a member's certificate with its key and the CA that it comes from.
-// It is immutable.
+// Member is a member's certificate with its key and the CA that it comes from, and
+// which other CAs of the cluster the member takes certificates of. It is immutable.
 type Member struct {
 	leaf    *x509.Certificate
 	key     *ecdsa.PrivateKey
 	ca      *x509.Certificate
+	others  []*x509.Certificate // CAs beside ca, while one takes the place of another
 	cluster atoll.UUID
 	id      string
 }
 
-func newMember(der []byte, key *ecdsa.PrivateKey, ca *x509.Certificate) (*Member, error) {
+// newMember makes a member of a certificate. The first of the CAs has signed it.
+func newMember(der []byte, key *ecdsa.PrivateKey, cas []*x509.Certificate) (*Member, error) {
+	ca := cas[0]
 	leaf, err := x509.ParseCertificate(der)
 	if err != nil {
 		return nil, fmt.Errorf("parse member certificate: %w: %w", atoll.ErrInvalid, err)
@@ -41,7 +45,7 @@ func newMember(der []byte, key *ecdsa.PrivateKey, ca *x509.Certificate) (*Member
 	if err != nil {
 		return nil, err
 	}
-	return &Member{leaf, key, ca, cluster, id}, nil
+	return &Member{leaf, key, ca, cas[1:], cluster, id}, nil
 }
 
 // ID returns the member's id.
@@ -71,8 +75,60 @@ func (m *Member) Names(hosts []string) bool {
 	return !slices.ContainsFunc(hosts, func(h string) bool { return m.leaf.VerifyHostname(h) != nil })
 }
 
-// CAPEM returns the CA's certificate.
-func (m *Member) CAPEM() []byte { return encodePEM(typeCert, m.ca.Raw) }
+// CAPEM returns the CA's certificate, and behind it those of the others.
+func (m *Member) CAPEM() []byte {
+	text := encodePEM(typeCert, m.ca.Raw)
+	for _, c := range m.others {
+		text = append(text, encodePEM(typeCert, c.Raw)...)
+	}
+	return text
+}
+
+// Trusted returns the certificates of all CAs that the member trusts, always in the same
+// order.
+func (m *Member) Trusted() []byte {
+	cas := append([]*x509.Certificate{m.ca}, m.others...)
+	slices.SortFunc(cas, func(a, b *x509.Certificate) int { return bytes.Compare(a.Raw, b.Raw) })
+	var text []byte
+	for _, c := range cas {
+		text = append(text, encodePEM(typeCert, c.Raw)...)
+	}
+	return text
+}
+
+// Trusting returns the member as one that takes certificates of its CA and of those in
+// casPEM, and of no others. ErrIdentity for one of another cluster.
+func (m *Member) Trusting(casPEM []byte) (*Member, error) {
+	cas, err := parseCerts(casPEM)
+	if err != nil {
+		return nil, err
+	}
+	fresh := *m
+	fresh.others = nil
+	for _, c := range cas {
+		if cluster, is := clusterOf(c); !is || cluster != m.cluster {
+			return nil, fmt.Errorf("trust authority %q: it is not of cluster %v: %w", c.Subject.CommonName, m.cluster, atoll.ErrIdentity)
+		}
+		if !fresh.trusts(c) {
+			fresh.others = append(fresh.others, c)
+		}
+	}
+	return &fresh, nil
+}
+
+// trusts reports whether the member takes certificates of a CA.
+func (m *Member) trusts(ca *x509.Certificate) bool {
+	return ca.Equal(m.ca) || slices.ContainsFunc(m.others, ca.Equal)
+}
+
+// addTo adds the CAs to a pool.
+func (m *Member) addTo(p *x509.CertPool) *x509.CertPool {
+	p.AddCert(m.ca)
+	for _, c := range m.others {
+		p.AddCert(c)
+	}
+	return p
+}
 
 // CAHash returns the SHA-256 of the CA's certificate in hexadecimal.
 func (m *Member) CAHash() string { return certHash(m.ca) }
@@ -109,21 +165,22 @@ func requestFor(key *ecdsa.PrivateKey) (*Request, error) {
 // PEM returns what is sent to the CA.
 func (r *Request) PEM() []byte { return r.pem }
 
-// Accept joins the request's key with the answer: the certificate and the CA's.
-// caHash is that of the token. ErrIdentity if the CA is another.
+// Accept joins the request's key with the answer: the certificate and the CA's, behind
+// which others may follow that are to be trusted. caHash is that of the token.
+// ErrIdentity if the CA is another.
 func (r *Request) Accept(certPEM, caPEM []byte, caHash string) (*Member, error) {
-	ca, err := parseCert(caPEM)
+	cas, err := parseCerts(caPEM)
 	if err != nil {
 		return nil, err
 	}
-	if certHash(ca) != caHash {
-		return nil, fmt.Errorf("CA has hash %s, not %s: %w", certHash(ca), caHash, atoll.ErrIdentity)
+	if certHash(cas[0]) != caHash {
+		return nil, fmt.Errorf("CA has hash %s, not %s: %w", certHash(cas[0]), caHash, atoll.ErrIdentity)
 	}
 	der, err := decodePEM(typeCert, certPEM)
 	if err != nil {
 		return nil, err
 	}
-	return newMember(der, r.key, ca)
+	return newMember(der, r.key, cas)
 }
 
 // serverRoles are the roles of members that serve others.

@@ -14,8 +14,9 @@ import (
 // one in its place, for connections made from then on. Methods may be called
 // concurrently.
 type Identity struct {
-	member atomic.Pointer[Member]
-	now    func() time.Time
+	member   atomic.Pointer[Member]
+	now      func() time.Time
+	visitors visitors
 }
 
 // NewIdentity returns an Identity of m. now is the clock that certificates are
@@ -50,6 +51,20 @@ func (i *Identity) ServerTLS() *tls.Config {
 	c.VerifyConnection = func(s tls.ConnectionState) error {
 		return i.verify(s, "", x509.ExtKeyUsageClientAuth)
 	}
+	return i.receiving(c, nil)
+}
+
+// PeerTLS is ServerTLS for servers only: members that have a role of these.
+func (i *Identity) PeerTLS() *tls.Config {
+	c := i.ServerTLS()
+	verify := c.VerifyConnection
+	c.VerifyConnection = func(s tls.ConnectionState) error {
+		err := verify(s)
+		if err == nil && !IsServer(s.PeerCertificates[0]) {
+			err = fmt.Errorf("certificate of %q is not that of a server: %w", s.PeerCertificates[0].Subject.CommonName, atoll.ErrIdentity)
+		}
+		return err
+	}
 	return c
 }
 
@@ -65,7 +80,7 @@ func (i *Identity) OpenTLS() *tls.Config {
 		}
 		return i.verify(s, "", x509.ExtKeyUsageClientAuth)
 	}
-	return c
+	return i.receiving(c, nil)
 }
 
 // ClientTLS is for connections to members: the server must show a certificate
@@ -84,7 +99,7 @@ func (i *Identity) base() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		Time:       i.now,
-		ClientCAs:  poolOf(i.Member().ca),
+		ClientCAs:  i.Member().addTo(x509.NewCertPool()), // receiving has the newest
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			return i.Member().certificate(), nil
 		},
@@ -102,7 +117,7 @@ func (i *Identity) verify(s tls.ConnectionState, member string, use x509.ExtKeyU
 	}
 	m, leaf := i.Member(), s.PeerCertificates[0]
 	_, err := leaf.Verify(x509.VerifyOptions{
-		Roots: poolOf(m.ca), CurrentTime: i.now(), KeyUsages: []x509.ExtKeyUsage{use},
+		Roots: m.addTo(x509.NewCertPool()), CurrentTime: i.now(), KeyUsages: []x509.ExtKeyUsage{use},
 	})
 	if err != nil {
 		return fmt.Errorf("peer %q: %w: %w", leaf.Subject.CommonName, atoll.ErrIdentity, err)
@@ -117,7 +132,7 @@ func (i *Identity) verify(s tls.ConnectionState, member string, use x509.ExtKeyU
 	if member != "" && id != member {
 		return fmt.Errorf("peer is member %q, not %q: %w", id, member, atoll.ErrIdentity)
 	}
-	return nil
+	return i.valid(leaf)
 }
 
 // PinnedTLS is for a joiner, who has nothing but a token: the server's chain

@@ -9,7 +9,6 @@ import (
 	"crypto/x509/pkix"
 	"fmt"
 	"net/url"
-	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -72,12 +71,11 @@ func (i *Identity) GatewayTLS(own *tls.Config) *tls.Config {
 	if own != nil && len(own.Certificates) > 0 {
 		c.Certificates, c.GetCertificate = own.Certificates, nil
 	}
-	if own != nil && own.ClientCAs != nil {
-		c.ClientCAs = own.ClientCAs.Clone()
-		c.ClientCAs.AddCert(i.Member().ca)
-	}
 	c.ClientAuth = tls.VerifyClientCertIfGiven
-	return c
+	if own != nil {
+		return i.receiving(c, own.ClientCAs)
+	}
+	return i.receiving(c, nil)
 }
 
 // UserOf tells whose certificate the client of a GatewayTLS connection has shown:
@@ -90,7 +88,7 @@ func (i *Identity) UserOf(s *tls.ConnectionState) (user string, member bool, err
 	m, leaf := i.Member(), s.PeerCertificates[0]
 	ours := false
 	for _, chain := range s.VerifiedChains {
-		ours = ours || chain[len(chain)-1].Equal(m.ca)
+		ours = ours || m.trusts(chain[len(chain)-1])
 	}
 	if !ours {
 		return leaf.Subject.CommonName, false, nil
@@ -98,11 +96,8 @@ func (i *Identity) UserOf(s *tls.ConnectionState) (user string, member bool, err
 	if cluster, _, err := Identify(leaf); err == nil && cluster == m.cluster {
 		return "", true, nil
 	}
-	for _, u := range leaf.URIs {
-		name, ok := strings.CutPrefix(u.Path, userPath)
-		if ok && name != "" && len(leaf.URIs) == 1 && u.Scheme == "atoll" && u.Host == m.cluster.String() {
-			return name, false, nil
-		}
+	if name := userIn(leaf); name != "" && leaf.URIs[0].Host == m.cluster.String() {
+		return name, false, nil
 	}
 	return "", false, fmt.Errorf("certificate of %q names no user: %w", leaf.Subject.CommonName, atoll.ErrIdentity)
 }

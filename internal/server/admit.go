@@ -58,6 +58,10 @@ func (b *backend) admit(ctx context.Context, ca *pki.CA, r *atollv1.JoinRequest)
 		return nil, err
 	}
 	resp, err := b.admitted(ctx, ca, r, rec.Roles)
+	if err == nil {
+		now := time.Now()
+		_, err = b.s.cat.NoteCertificate(ctx, catalog.Certificate{Server: resp.MemberId, Host: r.Name, Issued: now, Expires: now.Add(pki.MemberLife)})
+	}
 	if err != nil {
 		// One token admits one server, and it admitted none.
 		back, cancel := context.WithTimeout(context.WithoutCancel(ctx), atoll.RequestTimeout)
@@ -80,7 +84,7 @@ func (b *backend) admitted(ctx context.Context, ca *pki.CA, r *atollv1.JoinReque
 	if err != nil {
 		return nil, err
 	}
-	resp := &atollv1.JoinResponse{Certificate: cert, Ca: ca.CertPEM(), ClusterId: b.s.cluster.ID.String(), MemberId: id}
+	resp := &atollv1.JoinResponse{Certificate: cert, Ca: b.s.home.trusted(ca), ClusterId: b.s.cluster.ID.String(), MemberId: id}
 	for _, p := range b.s.cat.State().Processes {
 		if slices.Contains(p.Roles, controllerRole) && p.Wire != "" {
 			resp.Members = append(resp.Members, p.Wire)

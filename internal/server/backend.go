@@ -69,16 +69,17 @@ func (b *backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error
 		out.Processes = append(out.Processes, &atollv1.Process{
 			Id: p.ID.String(), Host: p.Host, Pid: int32(p.PID), Roles: p.Roles, Api: p.API, Nbd: p.NBD, Wire: p.Wire,
 			Version: p.Version, Started: timestamppb.New(p.Started), Answering: p.ID == b.s.session().ID(),
+			Media: int32(p.Duty.Media), Work: p.Duty.Work,
 		})
 	}
 	sort.Slice(out.Processes, func(i, j int) bool {
 		return out.Processes[i].Started.AsTime().Before(out.Processes[j].Started.AsTime())
 	})
-	vols, err := b.s.volumes.count(ctx)
-	if err != nil {
+	count := map[catalog.MediumKind]int32{}
+	if err := b.s.volumes.eachOf(ctx, "", func(r catalog.Medium) { count[r.Kind]++ }); err != nil {
 		return nil, err
 	}
-	out.Volumes = int32(vols)
+	out.Volumes, out.FileSystems, out.Databases = count[catalog.KindVolume], count[catalog.KindFS], count[catalog.KindDB]
 	trash, err := b.s.cat.TrashNotes(ctx)
 	if err != nil {
 		return nil, err
@@ -310,7 +311,43 @@ func (b *backend) Media(ctx context.Context, what, after string, limit int) ([]*
 		}
 		after = recs[len(recs)-1].Name
 	}
-	return out, nil
+	return out, b.nameServers(ctx, out)
+}
+
+// nameServers fills in which servers own media.
+func (b *backend) nameServers(ctx context.Context, media []*atollv1.Volume) error {
+	ids := make([]atoll.MediumID, 0, len(media))
+	for _, v := range media {
+		id, err := atoll.ParseMediumID(v.Id)
+		if err != nil {
+			return err
+		}
+		ids = append(ids, id)
+	}
+	heads, err := b.s.cat.HeadsOf(ctx, ids)
+	if err != nil {
+		return err
+	}
+	for i, v := range media {
+		v.ServedBy, v.Server = b.s.servedBy(heads[ids[i]])
+	}
+	return nil
+}
+
+// servedBy tells whose a head is: the id of the process, and what people call the server.
+// Both are empty when nobody has the medium open.
+func (s *Server) servedBy(h catalog.Head) (id, name string) {
+	all := s.cat.State().Processes
+	p, alive := all[h.Process]
+	if !alive {
+		return "", ""
+	}
+	for _, q := range all {
+		if q.Host == p.Host && q.ID != p.ID && p.API != "" {
+			return p.ID.String(), p.API
+		}
+	}
+	return p.ID.String(), p.Host
 }
 
 // Volume implements api.Backend.
@@ -343,8 +380,8 @@ func (b *backend) Volume(ctx context.Context, name string, open bool) (*atollv1.
 	if rec.Parent != nil {
 		v.Parent, v.KeptBytes = b.parentName(ctx, *rec.Parent), b.keptFor(ctx, rec)
 	}
-	if h, err := b.s.cat.Head(ctx, rec.ID); err == nil && !h.Process.IsZero() {
-		v.ServedBy = h.Process.String()
+	if h, err := b.s.cat.Head(ctx, rec.ID); err == nil {
+		v.ServedBy, v.Server = b.s.servedBy(h)
 	}
 	return v, nil
 }
@@ -406,7 +443,7 @@ func (b *backend) describeAt(g glance, r catalog.Medium) *atollv1.Volume {
 	v := &atollv1.Volume{
 		Id: r.ID.String(), Name: r.Name, SizeBytes: r.Size, Replicas: int32(r.Policy.Replicas), Redundancy: r.Policy.Redundancy(), Cache: r.Props[propCache],
 		Created: timestamppb.New(r.Created), Owner: r.Owner, Urls: b.mediumURLs(r, g.keys), Description: r.Props[propDescription],
-		Connections: g.connections[r.Name], Properties: freeProps(r), Limits: limitsMessage(limitsOf(r)), Schedule: r.Props[propSchedule], Kind: string(r.Kind),
+		Connections: g.connections[r.Name], Properties: freeProps(r), Limits: limitsMessage(limitsOf(r)), Schedule: r.Props[propSchedule], Kind: string(r.Kind), QuotaBytes: quotaOf(r),
 	}
 	if r.Kind != catalog.KindVolume {
 		v.SizeBytes = 0 // only addresses

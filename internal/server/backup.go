@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
@@ -85,6 +86,27 @@ func Restore(ctx context.Context, cfg *Config, o Options, backup io.Reader) (tex
 		return "", err
 	}
 	return fmt.Sprintf("cluster %v as of %s, %d records; start it with: atoll server --data %s", k.Cluster, k.Taken.Local().Format(time.DateTime), len(k.Keys), cfg.Data), nil
+}
+
+// Refill fills an external etcd, which is empty, with a backup of the metadata. The
+// servers of the cluster keep their directories and start as they are afterwards; they
+// compare the catalog with what the nodes hold as after Restore.
+func Refill(ctx context.Context, endpoints []string, log *slog.Logger, backup io.Reader) (text string, err error) {
+	k, err := catalog.ReadBackup(backup)
+	if err != nil {
+		return "", err
+	}
+	kv, err := catalog.DialEtcd(endpoints, nil, log)
+	if err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, kv.Close()) }()
+	ctx, cancel := context.WithTimeout(ctx, loadTime)
+	defer cancel()
+	if err := catalog.Load(ctx, kv, k); err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("cluster %v as of %s, %d records; start its servers now", k.Cluster, k.Taken.Local().Format(time.DateTime), len(k.Keys)), nil
 }
 
 // loadTime bounds how long the catalog takes to be filled.

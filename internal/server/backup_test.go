@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 )
 
@@ -122,4 +123,65 @@ func TestRestoreStaleBackup(t *testing.T) {
 		t.Errorf("one that nobody wrote to: %v", err)
 	}
 	mustStop(t, nodes)
+}
+
+// An external etcd lost its data. The server refuses to begin a new cluster in the empty
+// one; filled from an old backup, that has all volumes with all that was written.
+func TestRestoreExternalEtcd(t *testing.T) {
+	t.Parallel()
+	ctx, socket := t.Context(), testDir(t)+"/etcd.sock"
+	etcd := func() *catalog.EtcdServer {
+		t.Helper()
+		e, err := catalog.StartEtcd(ctx, catalog.EtcdOptions{Dir: testDir(t) + "/etcd", Name: "one", ClientSocket: socket, Log: testLog(t)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return e
+	}
+	lost := etcd()
+	cfg, o := testConfig(t, testDir(t), "--etcd", "unix://"+socket), Options{Log: testLog(t), Version: "test"}
+	s := start(t, cfg, Options{})
+	write := func(name string, n int) {
+		t.Helper()
+		dev := open(t, s, name)
+		fill(t, dev, n, true)
+		s.volumes.Release(dev)
+	}
+	create(t, s, "old", "writethrough")
+	write("old", 2)
+	var file bytes.Buffer
+	if err := (&backend{s: s}).BackupCluster(ctx, &file); err != nil {
+		t.Fatal(err)
+	}
+	write("old", 20)
+	create(t, s, "new", "writethrough")
+	write("new", 10)
+	mustStop(t, s)
+	if err := lost.Close(); err != nil {
+		t.Fatal(err)
+	}
+
+	fresh := etcd()
+	defer fresh.Close()
+	if _, err := Start(ctx, cfg, o); !errors.Is(err, atoll.ErrNotExist) {
+		t.Fatalf("start on an empty catalog: %v", err)
+	}
+	copied := bytes.NewReader(file.Bytes())
+	text, err := Refill(ctx, cfg.Etcd, o.Log, copied)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Log(text)
+	if _, err := Refill(ctx, cfg.Etcd, o.Log, &file); !errors.Is(err, atoll.ErrExist) {
+		t.Errorf("filled twice: %v", err)
+	}
+	s = start(t, cfg, Options{})
+	defer mustStop(t, s)
+	eventually(t, "compared with the nodes", func() bool { return s.cat.State().Restored == nil })
+	for name, n := range map[string]int{"old": 20, "new": 10} {
+		dev := open(t, s, name)
+		verify(t, dev, n)
+		fill(t, dev, n, true)
+		s.volumes.Release(dev)
+	}
 }

@@ -37,7 +37,7 @@ type Config struct {
 	Token      string
 	Etcd       []string      // external etcd endpoints instead of the embedded one
 	Replicas   int           // default for new media, 0 = min(3, nodes)
-	Memory     int64         // bytes for caches and buffers together
+	Memory     int64         // bytes that the process may have in all
 	DiskLimit  int64         // bytes that a node may use, 0 = the disk
 	Spare      int           // prewritten segment files kept ready on each disk
 	Host, Rack string        // failure domains
@@ -205,7 +205,7 @@ func settings() []setting {
 	s, g = num(func(c *Config) *int { return &c.Replicas }, 0, atoll.MaxCopies)
 	add("replicas", "0", "copies of new volumes' data (0: three, or as many as there are nodes)", s, g)
 	s, g = size(func(c *Config) *int64 { return &c.Memory })
-	add("memory", "1G", "memory for caches and buffers", s, g)
+	add("memory", "1G", "memory that the server may have in all, from 320M on", s, g)
 	s, g = size(func(c *Config) *int64 { return &c.DiskLimit })
 	add("disk-limit", "0B", "bytes that each storage node may use (0B: the whole disk)", s, g)
 	s, g = num(func(c *Config) *int { return &c.Spare }, 0, 64)

@@ -21,6 +21,7 @@ type device struct {
 	number uint64
 	// state tells the versions there are.
 	state func() medium.State
+	room  *allowance // nil for versions, which nobody writes
 }
 
 var (
@@ -38,6 +39,11 @@ func (d *device) Read(ctx context.Context, p []byte, off int64) error {
 
 // Write implements nbd.Device.
 func (d *device) Write(ctx context.Context, b *host.Buffer, p []byte, off int64, fua bool) error {
+	if d.room != nil {
+		if err := d.room.take(ctx, int64(len(p))); err != nil {
+			return err
+		}
+	}
 	begun := time.Now()
 	err := d.Volume.Write(ctx, b, p, off, fua)
 	d.ops.write.Observe(time.Since(begun).Seconds())

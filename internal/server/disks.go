@@ -147,7 +147,7 @@ func (d *diskSet) registerOne(ctx context.Context, k *disk) (err error) {
 	sess := d.s.session()
 	k.reg, err = d.s.cat.RegisterNode(ctx, sess, catalog.Node{
 		ID: k.id.Node, Disk: k.id.Disk, Incarnation: k.id.Incarnation, Addr: d.s.cfg.reach(d.s.members.addr()),
-		Host: sess.Process().Host, Rack: d.s.cfg.Rack, State: catalog.NodeActive,
+		Member: d.s.home.rec.Member, Host: sess.Process().Host, Rack: d.s.cfg.Rack, State: catalog.NodeActive,
 	})
 	return err
 }

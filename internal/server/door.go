@@ -11,6 +11,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -29,7 +30,7 @@ import (
 //     who may use the volume (volumeKeys);
 //   - or is an import, whose id is its key.
 //
-// What was opened stays open when rights are taken away.
+// What was opened stays open when rights are taken away, unless the certificate is revoked.
 type door struct {
 	*volumeSet
 	users bool // clients on TCP must be one of the above
@@ -180,13 +181,14 @@ func (d door) contextsAt(ctx context.Context, owner *catalog.Process, name strin
 	return slices.DeleteFunc(all, func(name string) bool { return name == nbd.ContextAllocation }), err
 }
 
-// Open implements nbd.Exports. What another server owns is relayed to that one.
+// Open implements nbd.Exports. Clients get a device that follows the volume (follow.go);
+// other servers, on behalf of theirs, the volume itself if it is here.
 func (d door) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, error) {
 	name, err := d.admit(ctx, name)
 	if err != nil {
 		return nil, nbd.Info{}, err
 	}
-	vol, version, _ := splitName(name)
+	vol, version, staging := splitName(name)
 	if version != "" { // which any server reads
 		return d.volumeSet.Open(ctx, name)
 	}
@@ -194,19 +196,32 @@ func (d door) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, erro
 	if err != nil {
 		return nil, nbd.Info{}, err
 	}
-	var dev nbd.Device
-	var info nbd.Info
-	owner, err := d.s.openOrFind(ctx, rec.ID, func(ctx context.Context) (err error) {
-		dev, info, err = d.volumeSet.Open(ctx, name)
-		return err
-	})
-	if owner == nil {
+	info := nbd.Info{Name: rec.Name + strings.TrimPrefix(name, vol), Description: describe(rec, 0)}
+	if p, _ := nbd.PeerOf(ctx); p.TLS == nil || p.TLS.NegotiatedProtocol != protoNBD {
+		dev, err := d.s.followers.open(ctx, rec, info.Name)
 		return dev, info, err
 	}
-	return nil, info, &nbd.Elsewhere{
-		Export:  rec.Name + strings.TrimPrefix(name, vol),
-		Connect: func(ctx context.Context) (net.Conn, error) { return d.s.dialOwner(ctx, owner, protoNBD) },
+	var dev nbd.Device
+	owner, err := d.s.openOrFind(ctx, rec.ID, func(ctx context.Context) error {
+		o, err := d.openHere(ctx, rec, staging)
+		if err == nil {
+			dev = o.dev
+		}
+		return err
+	})
+	if owner != nil {
+		err = fmt.Errorf("volume %q is at server %s: %w", rec.Name, owner.Host, atoll.ErrFenced)
 	}
+	return dev, info, err
+}
+
+// Release implements nbd.Exports.
+func (d door) Release(dev nbd.Device) {
+	if f := d.s.followers.find(dev); f != nil {
+		d.s.followers.release(f)
+		return
+	}
+	d.volumeSet.Release(dev)
 }
 
 // volumeKeys makes and checks keys of volumes. A key is 32 characters, base32 of
@@ -215,8 +230,18 @@ func (d door) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, erro
 //	16 bytes of HMAC-SHA256 over "atoll nbd 1\n", the medium's id, end, its owner
 //
 // under a secret that all servers share, so that any gateway takes it. It opens the
-// volume and its versions until it ends or the volume gets another owner.
-type volumeKeys struct{ secret []byte }
+// volume and its versions until it ends, the volume gets another owner, or the secret is
+// drawn anew, as a server that knew it is not to be trusted any more.
+type volumeKeys struct{ secret atomic.Pointer[[]byte] }
+
+// load takes the secret as it is now.
+func (k *volumeKeys) load(ctx context.Context, cat *catalog.Catalog) error {
+	secret, err := cat.Secret(ctx, "nbd")
+	if err == nil {
+		k.secret.Store(&secret)
+	}
+	return err
+}
 
 // keyLife is how long a key opens a volume. Clients that live longer show a
 // certificate, or ask the API again when they connect anew.
@@ -235,21 +260,21 @@ func keyEncoding() *base32.Encoding {
 func isKey(secret string) bool { return len(secret) == keyText }
 
 // issue makes a key for a volume.
-func (k volumeKeys) issue(rec catalog.Medium, end time.Time) string {
+func (k *volumeKeys) issue(rec catalog.Medium, end time.Time) string {
 	at := binary.BigEndian.AppendUint32(nil, uint32(end.Unix()))
 	return keyEncoding().EncodeToString(append(at, k.sum(rec, at)...))
 }
 
-func (k volumeKeys) sum(rec catalog.Medium, end []byte) []byte {
-	h := hmac.New(sha256.New, k.secret)
+func (k *volumeKeys) sum(rec catalog.Medium, end []byte) []byte {
+	h := hmac.New(sha256.New, *k.secret.Load())
 	fmt.Fprintf(h, "atoll nbd 1\n%v%s%s", rec.ID, end, rec.Owner)
 	return h.Sum(nil)[:keyMAC]
 }
 
 // opens reports whether a key is one of the volume's and has not ended.
-func (k volumeKeys) opens(rec catalog.Medium, key string, now time.Time) bool {
+func (k *volumeKeys) opens(rec catalog.Medium, key string, now time.Time) bool {
 	raw, err := keyEncoding().DecodeString(key)
-	if err != nil || len(raw) != 4+keyMAC || len(k.secret) == 0 {
+	if err != nil || len(raw) != 4+keyMAC || k.secret.Load() == nil {
 		return false
 	}
 	end := raw[:4]

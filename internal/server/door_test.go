@@ -43,7 +43,7 @@ func TestDoorCertificates(t *testing.T) {
 		t.Fatal(err)
 	}
 	alice, bob, carol, ghost := showing(t, s, "alice"), showing(t, s, "bob"), showing(t, s, "carol"), showing(t, s, "ghost")
-	if _, err := b.DeleteUser(t.Context(), &atollv1.DeleteUserRequest{Name: "ghost"}); err != nil {
+	if err := s.cat.RemoveUser(t.Context(), "ghost"); err != nil {
 		t.Fatal(err)
 	}
 	other, err := pki.NewCA(atoll.UUID{1}, time.Now())

@@ -83,12 +83,6 @@ func (v *volumeSet) eachOf(ctx context.Context, kind catalog.MediumKind, fn func
 	}
 }
 
-// count counts the live volumes.
-func (v *volumeSet) count(ctx context.Context) (n int, err error) {
-	err = v.each(ctx, func(catalog.Medium) { n++ })
-	return n, err
-}
-
 // describe is a line about a volume for people.
 func describe(r catalog.Medium, versions int) string {
 	text := atoll.FormatSize(r.Size) + fmt.Sprintf(", %d copies", r.Policy.Replicas)
@@ -144,12 +138,8 @@ func (v *volumeSet) Open(ctx context.Context, name string) (nbd.Device, nbd.Info
 	if version != "" {
 		return v.openVersion(ctx, r, version)
 	}
-	o, err := v.acquire(ctx, r)
+	o, err := v.openHere(ctx, r, staging)
 	if err != nil {
-		return nil, nbd.Info{}, err
-	}
-	if err := v.enter(o, staging); err != nil {
-		v.release(o)
 		return nil, nbd.Info{}, err
 	}
 	info := nbd.Info{Name: name, Description: describe(r, 0), Size: o.vol.Size()}
@@ -157,6 +147,20 @@ func (v *volumeSet) Open(ctx context.Context, name string) (nbd.Device, nbd.Info
 		info.Name = r.Name
 	}
 	return o.dev, info, nil
+}
+
+// openHere opens a volume for a gateway's user, until Release of its device.
+func (v *volumeSet) openHere(ctx context.Context, rec catalog.Medium, staging string) (*openVolume, error) {
+	o, err := v.acquire(ctx, rec)
+	if err == nil {
+		if err = v.enter(o, staging); err != nil {
+			v.release(o)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return o, nil
 }
 
 // admit refuses others than an import that is under way.

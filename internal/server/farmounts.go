@@ -6,12 +6,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"net"
+	"net/http"
 	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
@@ -51,7 +53,8 @@ func (f *fileMounts) attachFar(ctx context.Context, m *fileMount) (*mounted, err
 	if err != nil {
 		return nil, fmt.Errorf("mount %s from server %s: %w", m.Name, n.proc.Host, err)
 	}
-	mount, err := fuse.Relay(conn, m.Dir, fuse.Options{Name: m.Name, ReadOnly: m.ReadOnly, Flags: m.flags(), Log: f.s.log})
+	r := m.record()
+	mount, err := fuse.Relay(conn, m.Dir, fuse.Options{Name: m.Name, ReadOnly: r.ReadOnly, Flags: r.flags(), Log: f.s.log})
 	if err != nil {
 		return nil, err
 	}
@@ -117,13 +120,7 @@ func readLine(conn net.Conn, v any) error {
 
 // serveFar serves a mount of another server, until it ends or the file system does.
 func (f *fileMounts) serveFar(ctx context.Context, conn net.Conn) {
-	f.mu.Lock()
-	open := f.by != nil
-	if open {
-		f.guests.Add(1)
-	}
-	f.mu.Unlock()
-	if !open {
+	if !f.enter() {
 		_ = conn.Close()
 		return
 	}
@@ -157,6 +154,13 @@ func (f *fileMounts) serveGuest(ctx context.Context, conn net.Conn) error {
 	if err != nil || jerr != nil {
 		return cmpErr(err, jerr)
 	}
+	return f.serveVisit(ctx, conn, visit, fuse.Options{Name: q.Name, Root: root, Log: f.s.log})
+}
+
+// serveVisit answers a kernel elsewhere until it, the file system or this server ends.
+func (f *fileMounts) serveVisit(ctx context.Context, conn net.Conn, visit *stay, o fuse.Options) error {
+	f.count(visit.rec.ID, 1)
+	defer f.count(visit.rec.ID, -1)
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return err
 	}
@@ -169,7 +173,60 @@ func (f *fileMounts) serveGuest(ctx context.Context, conn net.Conn) error {
 		case <-ctx.Done():
 		}
 	})
-	return fuse.Serve(ctx, visit.tenant.(*fs.FS), conn, fuse.Options{Name: q.Name, Root: root, Log: f.s.log})
+	return fuse.Serve(ctx, visit.tenant.(*fs.FS), conn, o)
+}
+
+// enter counts a guest, whom stop waits for; false if the server is stopping.
+func (f *fileMounts) enter() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.by == nil {
+		return false
+	}
+	f.guests.Add(1)
+	return true
+}
+
+// mount serves a mount of a machine without a server, whose kernel's requests come over
+// the connection. Whoever sends them is believed who they are, and could send anything: so
+// it is for root.
+func (d *fileDoor) mount(w http.ResponseWriter, r *http.Request) {
+	f := d.b.s.files
+	if !api.CallerOf(r.Context()).Root {
+		api.WriteError(w, http.StatusForbidden, api.WithHint(fmt.Errorf("mounting on a machine without a server: %w", atoll.ErrDenied),
+			"it needs root's token; atoll cp and HTTP work for all users"))
+		return
+	}
+	if !f.enter() {
+		api.WriteError(w, http.StatusServiceUnavailable, fmt.Errorf("the server is stopping: %w", atoll.ErrUnavailable))
+		return
+	}
+	defer f.guests.Done()
+	name, path, err := files.Parse(r.URL.EscapedPath())
+	var visit *stay
+	var root uint64
+	if err == nil {
+		visit, root, err = f.receive(r.Context(), farRequest{name, path})
+	}
+	if err != nil {
+		d.web.Fail(w, r, err)
+		return
+	}
+	defer visit.leave()
+	conn, _, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		d.web.Fail(w, r, err)
+		return
+	}
+	defer context.AfterFunc(f.ctx, func() { _ = conn.Close() })()
+	_, err = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", files.MountProtocol)
+	if err == nil {
+		err = f.serveVisit(r.Context(), conn, visit, fuse.Options{Name: name, Root: root, Log: f.s.log})
+	}
+	if err != nil {
+		f.s.log.Warn("mount of a client not served", "peer", r.RemoteAddr, "medium", name, "err", err)
+	}
+	_ = conn.Close()
 }
 
 // receive opens what another server wants to mount.

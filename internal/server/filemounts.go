@@ -5,15 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -34,6 +31,8 @@ const (
 	mountRetry = 2 * time.Second
 	// answerWait is how long a mount that is there may take to show that it is served.
 	answerWait = 5 * time.Second
+	// mountedHere is the state of a mount whose file system this server has open.
+	mountedHere = "mounted"
 )
 
 // mountRecord is a mount as it was asked for.
@@ -45,26 +44,18 @@ type mountRecord struct {
 	Flags    string `json:"flags,omitempty"` // as mount(8) calls them
 }
 
-// mountFlags are what a mount can be told in mount(8)'s words.
-var mountFlags = map[string]uintptr{
-	"nosuid": unix.MS_NOSUID, "nodev": unix.MS_NODEV, "noexec": unix.MS_NOEXEC,
-	"noatime": unix.MS_NOATIME, "nodiratime": unix.MS_NODIRATIME, "relatime": unix.MS_RELATIME,
-}
-
 // flags are those of mount(2); the words were checked when they came.
-func (r *mountRecord) flags() (all uintptr) {
-	for word := range strings.SplitSeq(r.Flags, ",") {
-		all |= mountFlags[word]
-	}
+func (r *mountRecord) flags() uintptr {
+	all, _ := fuse.ParseFlags(r.Flags)
 	return all
 }
 
 // fileMount is a mount that is there, or to be made again.
 type fileMount struct {
-	mountRecord
-	end  chan struct{} // closed when it is to be made no more
-	once sync.Once     // who closes end
-	over chan struct{} // closed when its goroutine has ended
+	mountRecord               // ReadOnly and Flags are guarded by mu
+	end         chan struct{} // closed when it is to be made no more
+	once        sync.Once     // who closes end
+	over        chan struct{} // closed when its goroutine has ended
 
 	mu    sync.Mutex
 	now   *fuse.Mount // nil while there is none
@@ -83,12 +74,38 @@ type fileMounts struct {
 
 	ctx    context.Context // ends when the server stops; for the mounts of others
 	cancel context.CancelFunc
-	guests sync.WaitGroup // mounts of other servers, served here
+	guests sync.WaitGroup         // mounts of other servers, served here
+	far    map[atoll.MediumID]int // their number; guarded by mu
+}
+
+// of lists where a file system is mounted that is open here.
+func (f *fileMounts) of(id atoll.MediumID, name string) (dirs []string) {
+	if f == nil {
+		return nil
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, m := range f.sorted() {
+		if i := m.info(); i.Name == name && i.State == mountedHere {
+			dirs = append(dirs, m.Dir)
+		}
+	}
+	if n := f.far[id]; n > 0 {
+		dirs = append(dirs, fmt.Sprintf("%d directories of other servers", n))
+	}
+	return dirs
+}
+
+// count notes a mount of another server.
+func (f *fileMounts) count(id atoll.MediumID, n int) {
+	f.mu.Lock()
+	f.far[id] += n
+	f.mu.Unlock()
 }
 
 // startMounts makes the mounts again that were there before.
 func (s *Server) startMounts(context.Context, context.Context) error {
-	f := &fileMounts{s: s, by: map[string]*fileMount{}}
+	f := &fileMounts{s: s, by: map[string]*fileMount{}, far: map[atoll.MediumID]int{}}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	s.files = f
 	s.onStop(f.stop)
@@ -128,6 +145,7 @@ type mounted struct {
 func (f *fileMounts) attach(ctx context.Context, m *fileMount) (*mounted, error) {
 	ctx, cancel := context.WithTimeout(ctx, mountWait)
 	defer cancel()
+	r := m.record()
 	if err := clearDir(m.Dir); err != nil {
 		return nil, err
 	}
@@ -145,7 +163,7 @@ func (f *fileMounts) attach(ctx context.Context, m *fileMount) (*mounted, error)
 	root, err := subdirectory(files, m.Path)
 	var mount *fuse.Mount
 	if err == nil {
-		o := fuse.Options{Name: m.Name, Root: root, ReadOnly: m.ReadOnly, Flags: m.flags(), Log: f.s.log}
+		o := fuse.Options{Name: m.Name, Root: root, ReadOnly: r.ReadOnly, Flags: r.flags(), Log: f.s.log}
 		if strings.Contains(m.Name, "@") {
 			o.ReadOnly = true
 		} else {
@@ -157,7 +175,7 @@ func (f *fileMounts) attach(ctx context.Context, m *fileMount) (*mounted, error)
 		stay.leave()
 		return nil, err
 	}
-	m.set(mount, "mounted")
+	m.set(mount, mountedHere)
 	return &mounted{mount, stay}, nil
 }
 
@@ -204,6 +222,13 @@ func subdirectory(files *fs.FS, path string) (uint64, error) {
 		return 0, fmt.Errorf("directory %q of the file system: %w", path, err)
 	}
 	return a.Ino, nil
+}
+
+// record returns what was asked for last.
+func (m *fileMount) record() mountRecord {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mountRecord
 }
 
 func (m *fileMount) set(now *fuse.Mount, state string) {
@@ -326,7 +351,7 @@ func (f *fileMounts) forget(m *fileMount) {
 func (f *fileMounts) note() error {
 	list := []mountRecord{}
 	for _, m := range f.sorted() {
-		list = append(list, m.mountRecord)
+		list = append(list, m.record())
 	}
 	text, err := json.MarshalIndent(list, "", "  ")
 	if err != nil {
@@ -367,11 +392,11 @@ func (b *backend) MountFiles(ctx context.Context, r *atollv1.MountRequest) (*ato
 	if !filepath.IsAbs(r.Dir) {
 		return nil, fmt.Errorf("mount on %q: want an absolute path: %w", r.Dir, atoll.ErrInvalid)
 	}
-	for word := range strings.SplitSeq(r.Flags, ",") {
-		if word != "" && mountFlags[word] == 0 {
-			return nil, fmt.Errorf("mount %s: option %q is not known; want %s: %w",
-				r.Name, word, strings.Join(slices.Sorted(maps.Keys(mountFlags)), ", "), atoll.ErrInvalid)
-		}
+	if _, err := fuse.ParseFlags(r.Flags); err != nil {
+		return nil, fmt.Errorf("mount %s: %w", r.Name, err)
+	}
+	if r.Remount {
+		return f.remount(r)
 	}
 	m := newFileMount(mountRecord{r.Name, strings.Trim(r.Path, "/"), filepath.Clean(r.Dir), r.ReadOnly, r.Flags})
 	f.mu.Lock()
@@ -381,7 +406,7 @@ func (b *backend) MountFiles(ctx context.Context, r *atollv1.MountRequest) (*ato
 	}
 	if old := f.by[m.Dir]; old != nil {
 		f.mu.Unlock()
-		if old.mountRecord == m.mountRecord { // such as one of /etc/fstab after a restart
+		if old.record() == m.mountRecord { // such as one of /etc/fstab after a restart
 			ctx, cancel := context.WithTimeout(ctx, mountWait)
 			defer cancel()
 			return old.ready(ctx)
@@ -407,6 +432,39 @@ func (b *backend) MountFiles(ctx context.Context, r *atollv1.MountRequest) (*ato
 	}
 	b.s.wg.Go(func() { f.serve(m, now) })
 	return m.info(), nil
+}
+
+// remount gives a mount other options, now and for when it is made again.
+func (f *fileMounts) remount(r *atollv1.MountRequest) (*atollv1.MountInfo, error) {
+	f.mu.Lock()
+	m := f.by[filepath.Clean(r.Dir)]
+	f.mu.Unlock()
+	if m == nil {
+		return nil, fmt.Errorf("remount %s: nothing of this server is mounted there: %w", r.Dir, atoll.ErrNotExist)
+	}
+	old, wanted := m.record(), m.record()
+	wanted.ReadOnly, wanted.Flags = r.ReadOnly, r.Flags
+	now, err := f.want(m, wanted)
+	if err == nil && now != nil { // else it is made so
+		// The kernel writes what it has first, which may take long: others do not wait for it.
+		err = now.Remount(wanted.flags(), r.ReadOnly || strings.Contains(m.Name, "@"))
+	}
+	if err != nil {
+		_, rerr := f.want(m, old)
+		return nil, errors.Join(err, rerr)
+	}
+	return m.info(), nil
+}
+
+// want notes what a mount is to be like and returns it as it is now, nil if it is not there.
+func (f *fileMounts) want(m *fileMount, r mountRecord) (*fuse.Mount, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	m.mu.Lock()
+	m.ReadOnly, m.Flags = r.ReadOnly, r.Flags
+	now := m.now
+	m.mu.Unlock()
+	return now, f.note()
 }
 
 func cmpErr(a, b error) error {

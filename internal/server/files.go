@@ -40,6 +40,10 @@ func (d *fileDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		n.Proxy(w, r)
 		return
 	}
+	if r.Header.Get("Upgrade") == files.MountProtocol {
+		d.mount(w, r)
+		return
+	}
 	d.web.ServeHTTP(w, r)
 }
 

@@ -80,6 +80,7 @@ func (b *backend) ownerOf(ctx context.Context, id atoll.MediumID) (*neighbour, e
 	if b.s.volumes.owns(id) {
 		return nil, nil
 	}
+	b.s.volumes.awaitLeft(ctx, id)
 	h, err := b.s.cat.Head(ctx, id)
 	if err != nil {
 		return nil, err
@@ -139,9 +140,9 @@ func (b *backend) died(ctx context.Context, id atoll.UUID) bool {
 	}
 }
 
-// others calls do for a client of each other server that is alive, at once, and
+// others calls do with a client for each other server that is alive, at once, and
 // joins their errors.
-func (b *backend) others(ctx context.Context, do func(*api.Client) error) error {
+func (b *backend) others(ctx context.Context, do func(catalog.Process, *api.Client) error) error {
 	if api.Forwarded(ctx) {
 		return nil
 	}
@@ -155,7 +156,7 @@ func (b *backend) others(ctx context.Context, do func(*api.Client) error) error 
 		wg.Go(func() {
 			c, err := b.s.neighbours.client(p.API)
 			if err == nil {
-				err = do(c)
+				err = do(p, c)
 			}
 			if err != nil {
 				mu.Lock()

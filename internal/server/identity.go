@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,9 +18,9 @@ import (
 // third of its life is left: months before it ends.
 const renewLook = time.Hour
 
-// keepIdentity renews this server's certificate while it runs. Connections that are
-// open go on; new ones, also those of the embedded etcd, which reads the same files,
-// show the new certificate.
+// keepIdentity renews this server's certificate while it runs, and does its part when the
+// cluster's authority is replaced. Connections that are open go on; new ones, also those
+// of the embedded etcd, which reads the same files, show the new certificate.
 func (s *Server) keepIdentity(ctx context.Context) {
 	every := s.opts.renewLook
 	if every == 0 {
@@ -27,21 +28,50 @@ func (s *Server) keepIdentity(ctx context.Context) {
 	}
 	t := time.NewTimer(0)
 	defer t.Stop()
+	var noted *pki.Member
+	heeded, told := int64(-1), int64(-1) // revisions of the authorities
+	said := ""
 	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
+		changed, a := s.cat.Changed(), s.cat.State().Authorities
+		if a.Rev == heeded {
+			select {
+			case <-ctx.Done():
+				return
+			case <-changed:
+				continue
+			case <-t.C:
+			}
 		}
 		t.Reset(every)
-		m := s.home.identity.Member()
-		if time.Now().Before(m.Renew()) {
-			continue
+		soon := func(what string, err error) {
+			if ctx.Err() == nil {
+				s.log.Warn(what+"; tried again soon", "ends", s.home.identity.Member().Expires(), "err", err)
+				t.Reset(min(every, time.Minute))
+			}
 		}
-		if err := s.renewCertificate(ctx, m); err != nil && ctx.Err() == nil {
-			s.log.Warn("certificate not renewed; tried again soon", "ends", m.Expires(), "err", err)
-			t.Reset(min(every, time.Minute))
+		if m := s.home.identity.Member(); !time.Now().Before(m.Renew()) {
+			if err := s.renewCertificate(ctx, m); err != nil {
+				soon("certificate not renewed", err)
+			}
 		}
+		err := s.heedAuthorities(ctx, &a)
+		if err != nil {
+			if said != err.Error() {
+				soon("new authority not taken over", err)
+				said = err.Error()
+			}
+			t.Reset(time.Second) // others wait for it
+		} else {
+			said = ""
+		}
+		if m := s.home.identity.Member(); err == nil && (m != noted || a.Rev != told) {
+			if err := s.noteCertificate(ctx, m, a.Next.Hash); err == nil {
+				noted, told = m, a.Rev
+			} else {
+				soon("certificate not listed", err)
+			}
+		}
+		heeded = a.Rev
 	}
 }
 
@@ -54,8 +84,10 @@ func (s *Server) renewCertificate(ctx context.Context, m *pki.Member) error {
 	if err != nil {
 		return err
 	}
-	var cert []byte
+	by := cmp.Or(s.cat.State().Authorities.Signing.Hash, m.CAHash())
+	var cert, from []byte
 	if ca := s.home.authority(); ca != nil {
+		from = ca.CertPEM()
 		cert, err = ca.IssueRequest(req.PEM(), pki.Grant{Member: m.ID(), Roles: m.Roles(), Hosts: s.cfg.names()}, time.Now())
 	} else {
 		var r *atollv1.RenewCertificateResponse
@@ -63,12 +95,15 @@ func (s *Server) renewCertificate(ctx context.Context, m *pki.Member) error {
 			func(c *api.Client) method[atollv1.RenewCertificateRequest, atollv1.RenewCertificateResponse] {
 				return c.Members.RenewCertificate
 			})
-		cert = r.GetCertificate()
+		cert, from = r.GetCertificate(), r.GetCa()
 	}
 	if err != nil {
 		return err
 	}
-	fresh, err := req.Accept(cert, m.CAPEM(), m.CAHash())
+	fresh, err := req.Accept(cert, from, by)
+	if err == nil {
+		fresh, err = fresh.Trusting(m.CAPEM())
+	}
 	if err != nil {
 		return err
 	}
@@ -92,7 +127,12 @@ func (b *backend) RenewCertificate(ctx context.Context, r *atollv1.RenewCertific
 	if ca == nil {
 		return nil, fmt.Errorf("this server does not keep the cluster's authority: %w", atoll.ErrUnsupported)
 	}
-	cert, err := ca.IssueRequest(r.Csr, pki.Grant{Member: who.Member, Roles: who.Roles, Hosts: r.Hosts}, time.Now())
+	now := time.Now()
+	_, err := b.s.cat.NoteCertificate(ctx, catalog.Certificate{Server: who.Member, Issued: now, Expires: now.Add(pki.MemberLife)})
+	var cert []byte
+	if err == nil {
+		cert, err = ca.IssueRequest(r.Csr, pki.Grant{Member: who.Member, Roles: who.Roles, Hosts: r.Hosts}, now)
+	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("renew certificate of member %s", who.Member), err)
 	}

@@ -60,6 +60,7 @@ type tenant interface {
 // replaces by another.
 type inside struct {
 	reopen func(context.Context) (tenant, error) // nil for plain volumes
+	room   *allowance                            // nil for versions
 	mu     sync.RWMutex                          // held while it is replaced
 	tenant tenant
 	ended  chan struct{} // closed when this tenant is
@@ -70,21 +71,28 @@ func (i *inside) open(ctx context.Context, v *volumeSet, vol *volume.Volume, rec
 	if rec.Kind == catalog.KindVolume {
 		return nil
 	}
-	i.reopen = func(ctx context.Context) (tenant, error) { return v.openTenant(ctx, vol, rec) }
+	i.reopen = func(ctx context.Context) (tenant, error) { return v.openTenant(ctx, vol, rec, i.room) }
 	i.ended = make(chan struct{})
 	i.tenant, err = i.reopen(ctx)
 	return err
 }
 
 // openTenant opens the file system or database in a volume.
-func (v *volumeSet) openTenant(ctx context.Context, vol *volume.Volume, rec catalog.Medium) (tenant, error) {
+func (v *volumeSet) openTenant(ctx context.Context, vol *volume.Volume, rec catalog.Medium, room *allowance) (tenant, error) {
 	log := v.s.log.With("medium", rec.ID)
 	switch rec.Kind {
 	case catalog.KindFS:
 		copies := int64(max(rec.Policy.Replicas, 1))
 		f, err := fs.Open(ctx, vol, fs.Options{
-			DirtyBytes: v.share(4, 16<<20), IndexBytes: v.share(8, 8<<20), Log: log,
-			Space: func() (total, free int64) { return v.s.room(copies) },
+			DirtyBytes: v.share(4, 16<<20), IndexBytes: v.share(8, 8<<20), Inodes: int(v.share(8, 8<<20) / fs.InodeBytes), Log: log,
+			Older: v.s.cat.State().Cluster.Level < 2,
+			Space: func() (total, free int64) {
+				total, free = v.s.room(copies)
+				if room != nil {
+					total, free = room.room(total, free)
+				}
+				return total, free
+			},
 		})
 		if err != nil {
 			return nil, err
@@ -112,6 +120,15 @@ func (i *inside) current() (tenant, <-chan struct{}) {
 func (i *inside) err() error {
 	if t, _ := i.current(); t != nil {
 		return t.Err()
+	}
+	return nil
+}
+
+// done tells what was done to the files of a file system, nil if it is none.
+func (i *inside) done() []fs.Done {
+	t, _ := i.current()
+	if f, ok := t.(*fs.FS); ok {
+		return f.Done()
 	}
 	return nil
 }
@@ -200,6 +217,7 @@ type stay struct {
 	ended <-chan struct{}
 	rec   catalog.Medium
 	leave func()
+	open  *openVolume // nil for a version
 }
 
 // visit opens NAME, or NAME@VERSION to read, of a medium of the kind. Leave it when
@@ -230,7 +248,11 @@ func (v *volumeSet) visit(ctx context.Context, kind catalog.MediumKind, name str
 	if err != nil {
 		return nil, err
 	}
-	return newStay(&o.inside, rec, name, func() { v.release(o) })
+	s, err := newStay(&o.inside, rec, name, func() { v.release(o) })
+	if err == nil {
+		s.open = o
+	}
+	return s, err
 }
 
 // newStay begins a stay with the tenant of the moment. A restore or the server's end
@@ -245,7 +267,7 @@ func newStay(i *inside, rec catalog.Medium, name string, leave func()) (*stay, e
 		leave()
 		return nil, fmt.Errorf("open %s %q: %w", kindName(rec.Kind), name, err)
 	}
-	return &stay{t, ended, rec, leave}, nil
+	return &stay{tenant: t, ended: ended, rec: rec, leave: leave}, nil
 }
 
 // backUp makes versions of open media at one moment, to which hold belongs if it is

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 
@@ -137,6 +138,10 @@ func TestKindRefusals(t *testing.T) {
 	}
 	if _, err := s.volumes.visit(ctx, catalog.KindFS, "todo"); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("a database as a file system: %v", err)
+	}
+	_, err := b.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: "todo@nope"})
+	if !errors.Is(err, atoll.ErrNotExist) || !strings.Contains(err.Error(), `database "todo"`) {
+		t.Errorf("restore of a database to a version that there is not: %v", err)
 	}
 	if all, err := b.Media(ctx, "", "", 10); err != nil || len(all) != 0 {
 		t.Errorf("volumes: %v %v", all, err)

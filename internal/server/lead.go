@@ -49,6 +49,9 @@ func (s *Server) lead(ctx context.Context, b *backend) {
 		if err := s.raiseLevel(pass); err != nil && ctx.Err() == nil {
 			s.log.Warn("format level not raised", "err", err)
 		}
+		if err := s.stepAuthorities(pass); err != nil && ctx.Err() == nil {
+			s.log.Warn("authority not replaced yet; tried again soon", "err", err)
+		}
 		if err := b.expireTrash(pass, time.Now(), &room); err != nil && ctx.Err() == nil {
 			s.log.Warn("trash not emptied", "err", err)
 		}

@@ -28,9 +28,14 @@ const (
 	// Clients that other servers relay (relay.go).
 	protoNBD   = "atoll-nbd/1"
 	protoRedis = "atoll-redis/1"
+	// protoMiMei is a visit of the server with MiMei's sessions to a medium.
+	protoMiMei = "atoll-mimei/1"
 )
 
 const handshakeTimeout = 5 * time.Second
+
+// lobbySize is how many connections of one port may be at their handshakes.
+const lobbySize = 512
 
 // memberListener accepts connections of members: TLS with certificates of the
 // cluster on both sides, always.
@@ -41,11 +46,12 @@ type memberListener struct {
 	wire *chanListener
 	// nbd and redis are of clients that others relay.
 	nbd, redis *chanListener
+	mimei      *chanListener
 	log        *slog.Logger
 	cancel     context.CancelFunc
 	ctx        context.Context
 	wg         sync.WaitGroup
-	slots      chan struct{}
+	lobby      *host.Lobby
 	// files serves mounts of other servers, from when file systems can be opened.
 	files atomic.Pointer[func(context.Context, net.Conn)]
 }
@@ -56,11 +62,12 @@ func listenMembers(addr string, id *pki.Identity, etcdSocket string, log *slog.L
 		return nil, api.WithHint(fmt.Errorf("members: %w", err), "is another server running? The members' port is the one after --listen")
 	}
 	conf := id.ServerTLS()
-	conf.NextProtos = []string{protoWire, protoEtcd, protoFiles, protoNBD, protoRedis}
+	conf.NextProtos = []string{protoWire, protoEtcd, protoFiles, protoNBD, protoRedis, protoMiMei}
 	ctx, cancel := context.WithCancel(context.Background())
-	m := &memberListener{l: l, tls: conf, log: log, cancel: cancel, ctx: ctx, slots: make(chan struct{}, 256)}
+	m := &memberListener{l: l, tls: conf, log: log, cancel: cancel, ctx: ctx, lobby: host.NewLobby(lobbySize)}
 	m.setEtcd(etcdSocket)
 	m.wire, m.nbd, m.redis = newChanListener(l.Addr()), newChanListener(l.Addr()), newChanListener(l.Addr())
+	m.mimei = newChanListener(l.Addr())
 	m.wg.Go(m.accept)
 	return m, nil
 }
@@ -92,15 +99,8 @@ func (m *memberListener) accept() {
 				return
 			}
 		}
-		select {
-		case m.slots <- struct{}{}:
-			m.wg.Go(func() {
-				defer func() { <-m.slots }()
-				m.serve(c)
-			})
-		default:
-			_ = c.Close()
-		}
+		m.lobby.Enter(c)
+		m.wg.Go(func() { m.serve(c) })
 	}
 }
 
@@ -110,6 +110,7 @@ func (m *memberListener) serve(c net.Conn) {
 	ctx, cancel := context.WithTimeout(m.ctx, handshakeTimeout)
 	err := t.HandshakeContext(ctx)
 	cancel()
+	m.lobby.Leave(c)
 	if err == nil && !pki.IsServer(t.ConnectionState().PeerCertificates[0]) {
 		err = fmt.Errorf("its certificate is not that of a server: %w", atoll.ErrIdentity)
 	}
@@ -125,6 +126,8 @@ func (m *memberListener) serve(c net.Conn) {
 		m.nbd.put(m.ctx, t)
 	case protoRedis:
 		m.redis.put(m.ctx, t)
+	case protoMiMei:
+		m.mimei.put(m.ctx, t)
 	case protoFiles:
 		if serve := m.files.Load(); serve != nil {
 			(*serve)(m.ctx, t)
@@ -212,11 +215,11 @@ type mixedListener struct {
 	tls   *tls.Config
 	plain bool
 	wg    sync.WaitGroup
-	slots chan struct{}
+	lobby *host.Lobby
 }
 
 func newMixedListener(l net.Listener, conf *tls.Config, plain bool) *mixedListener {
-	m := &mixedListener{Listener: l, tls: conf, plain: plain, slots: make(chan struct{}, 1024)}
+	m := &mixedListener{Listener: l, tls: conf, plain: plain, lobby: host.NewLobby(lobbySize)}
 	m.out = newChanListener(l.Addr())
 	m.wg.Go(m.accept)
 	return m
@@ -247,15 +250,8 @@ func (m *mixedListener) accept() {
 				return
 			}
 		}
-		select {
-		case m.slots <- struct{}{}:
-			m.wg.Go(func() {
-				defer func() { <-m.slots }()
-				m.sort(c)
-			})
-		default:
-			_ = c.Close()
-		}
+		m.lobby.Enter(c)
+		m.wg.Go(func() { m.sort(c) })
 	}
 }
 
@@ -267,6 +263,7 @@ func (m *mixedListener) sort(c net.Conn) {
 	r := bufio.NewReaderSize(c, 16)
 	first, err := r.Peek(1)
 	stop()
+	m.lobby.Leave(c)
 	if err != nil || first[0] != 22 && !m.plain {
 		_ = c.Close()
 		return
@@ -283,6 +280,9 @@ type peeked struct {
 	net.Conn
 	r *bufio.Reader
 }
+
+// NetConn returns the connection below.
+func (p *peeked) NetConn() net.Conn { return p.Conn }
 
 // Read implements net.Conn.
 func (p *peeked) Read(b []byte) (int, error) { return p.r.Read(b) }

@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
 // Load implements api.Backend: what media do that are open here, and at all other
@@ -21,7 +22,7 @@ func (b *backend) Load(ctx context.Context) (*atollv1.GetLoadResponse, error) {
 	var mu sync.Mutex
 	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout/2)
 	defer cancel()
-	err := b.others(ctx, func(c *api.Client) error {
+	err := b.others(ctx, func(_ catalog.Process, c *api.Client) error {
 		r, err := c.Members.GetLoad(api.Forwarding(ctx), message(&atollv1.GetLoadRequest{}))
 		if err != nil {
 			return err
@@ -61,8 +62,17 @@ func (b *backend) ownLoad() []*atollv1.MediumLoad {
 		st := o.vol.Stats()
 		out = append(out, &atollv1.MediumLoad{
 			Name: o.name, Server: where, Reads: uint64(st.Reads), Writes: uint64(st.Writes), ReadBytes: uint64(st.ReadBytes),
-			WrittenBytes: uint64(st.WriteBytes), Flushes: uint64(st.Flushes), Connections: g.connections[o.name],
+			WrittenBytes: uint64(st.WriteBytes), Flushes: uint64(st.Flushes), Connections: g.connections[o.name], Work: o.work.Load(),
+			Operations: operations(o.inside.done()),
 		})
+	}
+	return out
+}
+
+func operations(done []fs.Done) []*atollv1.OperationLoad {
+	var out []*atollv1.OperationLoad
+	for _, d := range done {
+		out = append(out, &atollv1.OperationLoad{Name: d.Op, Count: uint64(d.Count), Took: durationpb.New(d.Took)})
 	}
 	return out
 }

@@ -30,6 +30,7 @@ const (
 	memberFile     = "member.json"
 	credentialFile = "credential"
 	keysDir        = "keys"
+	etcdTrust      = "ca.crt" // in keysDir: whom etcd trusts since its start
 	caDir          = "ca"
 	sessionFile    = "session"
 	etcdDir        = "etcd"
@@ -49,8 +50,13 @@ type memberRecord struct {
 	// Controller says whether the server is one, since it took or left that office;
 	// nil: as the configuration has it.
 	Controller *bool `json:"controller,omitempty"`
+	// Served: the catalog has had the cluster's record since this server began. An empty
+	// one is not its cluster's, but what is left when that was lost.
+	Served bool `json:"served,omitempty"`
 	// Disks were added while the server ran, beside those of the configuration.
-	Disks   []string  `json:"disks,omitempty"`
+	Disks []string `json:"disks,omitempty"`
+	// Former are the hashes of the authorities that the cluster had before.
+	Former  []string  `json:"former,omitempty"`
 	Created time.Time `json:"created"`
 }
 
@@ -61,6 +67,7 @@ type home struct {
 	used     bool // it was there before this start
 	identity *pki.Identity
 	ca       atomic.Pointer[pki.CA] // nil unless this server keeps the cluster's authority
+	next     atomic.Pointer[pki.CA] // the one that is to take its place
 	token    string                 // the API's credential: "atoll1:<CA hash>:<secret>"
 	run      string                 // directory of sockets that nobody else may enter
 
@@ -119,7 +126,8 @@ func (h *home) leaveOffice(members []string) error {
 		return err
 	}
 	h.ca.Store(nil)
-	return errors.Join(os.RemoveAll(h.path(caDir)), os.RemoveAll(h.path(etcdDir)))
+	h.next.Store(nil)
+	return errors.Join(os.RemoveAll(h.path(nextDir)), os.RemoveAll(h.path(caDir)), os.RemoveAll(h.path(etcdDir)))
 }
 
 // change changes the record and its file.
@@ -162,7 +170,7 @@ func openHome(ctx context.Context, cfg *Config) (h *home, err error) {
 	if err := h.makeRun(); err != nil {
 		return nil, err
 	}
-	return h, h.loadCredential()
+	return h, errors.Join(h.loadRevoked(), h.loadCredential())
 }
 
 // lockHome makes the data directory if need be, and locks it.
@@ -224,12 +232,8 @@ func (h *home) load(cfg *Config, text []byte) error {
 		return fmt.Errorf("its keys belong to cluster %v, its record to %v: %w", m.Cluster(), h.rec.Cluster, atoll.ErrIdentity)
 	}
 	h.identity = pki.NewIdentity(m, nil)
-	if _, err := os.Stat(h.path(caDir)); err == nil {
-		ca, err := pki.LoadCA(h.path(caDir))
-		if err != nil {
-			return err
-		}
-		h.ca.Store(ca)
+	if err := h.loadAuthorities(); err != nil {
+		return err
 	}
 	return h.renew(cfg, m)
 }
@@ -241,6 +245,9 @@ func (h *home) renew(cfg *Config, m *pki.Member) error {
 		return nil
 	}
 	fresh, err := h.authority().IssueMember(pki.Grant{Member: m.ID(), Roles: m.Roles(), Hosts: cfg.names()}, time.Now())
+	if err == nil {
+		fresh, err = fresh.Trusting(m.CAPEM())
+	}
 	if err != nil {
 		return err
 	}

@@ -27,6 +27,10 @@ func volumesRedundancy(c *api.Client) method[atollv1.SetRedundancyRequest, atoll
 	return c.Volumes.SetRedundancy
 }
 
+func volumesMove(c *api.Client) method[atollv1.MoveVolumeRequest, atollv1.Volume] {
+	return c.Volumes.MoveVolume
+}
+
 func volumesDelete(c *api.Client) method[atollv1.DeleteVolumeRequest, atollv1.DeleteVolumeResponse] {
 	return c.Volumes.DeleteVolume
 }
@@ -39,6 +43,10 @@ func namesRename(c *api.Client) method[atollv1.RenameRequest, atollv1.Entry] { r
 
 func namesLimits(c *api.Client) method[atollv1.SetLimitsRequest, atollv1.Limits] {
 	return c.Names.SetLimits
+}
+
+func namesQuota(c *api.Client) method[atollv1.SetQuotaRequest, atollv1.Quota] {
+	return c.Names.SetQuota
 }
 
 func trashMove(c *api.Client) method[atollv1.MoveToTrashRequest, atollv1.TrashEntry] {

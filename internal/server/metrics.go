@@ -47,11 +47,11 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 
 // mediaDescs are the metrics of mediaCollector.
 type mediaDescs struct {
-	ops, bytes, size, segments, pending, open, versions, views, imports, trash, trashBytes, waited *prometheus.Desc
+	ops, bytes, size, segments, pending, open, versions, views, imports, trash, trashBytes, waited, files, fileTime *prometheus.Desc
 }
 
 func (d *mediaDescs) all() []*prometheus.Desc {
-	return []*prometheus.Desc{d.ops, d.bytes, d.size, d.segments, d.pending, d.open, d.versions, d.views, d.imports, d.trash, d.trashBytes, d.waited}
+	return []*prometheus.Desc{d.ops, d.bytes, d.size, d.segments, d.pending, d.open, d.versions, d.views, d.imports, d.trash, d.trashBytes, d.waited, d.files, d.fileTime}
 }
 
 func newMediaDescs() mediaDescs {
@@ -68,6 +68,8 @@ func newMediaDescs() mediaDescs {
 		trash:    desc("trash_media", "Media in the trash. Told by the leader only."),
 
 		waited:     desc("media_limit_wait_seconds_total", "How long operations on media waited for limits since the media were opened here, together.", "type", "name"),
+		files:      desc("files_ops_total", "Operations of clients on the files of file systems since these were opened here.", "name", "op"),
+		fileTime:   desc("files_op_seconds_total", "How long these took, together.", "name", "op"),
 		trashBytes: desc("trash_bytes", "Bytes in segments of media in the trash, one copy, as far as known. Told by the leader only."),
 	}
 }
@@ -106,6 +108,10 @@ func (c mediaCollector) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(d.waited, prometheus.CounterValue, waited.Seconds(), kind, name)
 		count(d.bytes, v.ReadBytes, kind, name, "read")
 		count(d.bytes, v.WriteBytes, kind, name, "write")
+		for _, f := range o.inside.done() {
+			count(d.files, f.Count, name, f.Op)
+			out <- prometheus.MustNewConstMetric(d.fileTime, prometheus.CounterValue, f.Took.Seconds(), name, f.Op)
+		}
 		gauge(d.size, o.vol.Size(), kind, name, "logical")
 		gauge(d.size, v.MappedBlocks*atoll.BlockSize, kind, name, "unique")
 		gauge(d.size, m.Stored+m.Log, kind, name, "stored")

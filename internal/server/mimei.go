@@ -19,13 +19,16 @@ type mimeiBackend struct{ b *backend }
 
 var _ mimei.Backend = mimeiBackend{}
 
-// serveMiMei starts the service and returns its doors.
+// serveMiMei starts the service and returns its doors. Without the role of a gateway it
+// has none, and does what other servers need of the media that are open here.
 func (s *Server) serveMiMei(b *backend) []api.Mount {
+	service := mimei.Open(mimei.Options{Backend: mimeiBackend{b}, Log: s.log})
+	s.onStop(service.Close)
+	s.wg.Go(func() { s.hostMiMei(service) })
+	s.onStop(s.members.mimei.Close)
 	if !s.cfg.has("gateway") {
 		return nil
 	}
-	service := mimei.Open(mimei.Options{Backend: mimeiBackend{b}, Log: s.log})
-	s.onStop(service.Close)
 	var out []api.Mount
 	for _, path := range mimei.Paths() {
 		door := mimeiDoor{b: b, service: service, tcp: service.Handler(false), unix: service.Handler(true)}
@@ -34,6 +37,17 @@ func (s *Server) serveMiMei(b *backend) []api.Mount {
 		out = append(out, api.Mount{Path: path, TCP: &door, Unix: &own, Pages: true})
 	}
 	return out
+}
+
+// hostMiMei serves the visits of other servers until the listener is closed.
+func (s *Server) hostMiMei(service *mimei.Service) {
+	for {
+		c, err := s.members.mimei.Accept()
+		if err != nil {
+			return
+		}
+		s.wg.Go(func() { service.ServeMember(c) })
+	}
 }
 
 // Login implements mimei.Backend.
@@ -86,10 +100,7 @@ func (m mimeiBackend) Remove(ctx context.Context, name string) error {
 
 // Visit implements mimei.Backend.
 func (m mimeiBackend) Visit(ctx context.Context, kind mimei.Kind, name string, number uint64) (*mimei.Visit, error) {
-	if number != 0 {
-		name = numbered(name, number)
-	}
-	stay, err := m.b.s.volumes.visit(ctx, catalog.MediumKind(kind), name)
+	stay, err := m.stay(ctx, catalog.MediumKind(kind), name, number)
 	if err != nil {
 		return nil, err
 	}
@@ -98,13 +109,38 @@ func (m mimeiBackend) Visit(ctx context.Context, kind mimei.Kind, name string, n
 	case *db.DB:
 		v.DB = t
 	case *fs.FS:
-		v.Files = t.Attach(fs.ClientOptions{})
+		clients := []*fs.Client{t.Attach(fs.ClientOptions{})}
+		v.Files = clients[0]
+		v.Watch = func(notify func(fs.Change)) { clients = append(clients, t.Attach(fs.ClientOptions{Notify: notify})) }
 		v.Leave = func() {
-			v.Files.Close()
+			for _, c := range clients {
+				c.Close()
+			}
 			stay.leave()
 		}
 	}
 	return v, nil
+}
+
+// stay opens a medium here, unless another server has it open. Versions are read from
+// any server.
+func (m mimeiBackend) stay(ctx context.Context, kind catalog.MediumKind, name string, number uint64) (st *stay, err error) {
+	s := m.b.s
+	if number != 0 {
+		return s.volumes.visit(ctx, kind, numbered(name, number))
+	}
+	rec, err := s.volumes.findAny(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	owner, err := s.openOrFind(ctx, rec.ID, func(ctx context.Context) (err error) {
+		st, err = s.volumes.visit(ctx, kind, name)
+		return err
+	})
+	if owner == nil {
+		return st, err
+	}
+	return nil, &mimei.Elsewhere{Connect: s.toOwner(owner, protoMiMei)}
 }
 
 func numbered(name string, number uint64) string { return fmt.Sprintf("%s@%d", name, number) }
@@ -162,7 +198,7 @@ func (m mimeiBackend) Clone(ctx context.Context, name string, number uint64, to 
 // Cluster implements mimei.Backend.
 func (m mimeiBackend) Cluster(context.Context) (mimei.Cluster, error) {
 	st := m.b.s.cat.State()
-	out := mimei.Cluster{ID: st.Cluster.ID.String(), Server: m.b.s.session().ID().String(), Version: m.b.s.opts.Version, Servers: []string{}}
+	out := mimei.Cluster{ID: st.Cluster.ID.String(), Server: m.b.s.session().ID().String(), Version: m.b.s.opts.Version, CA: m.b.s.home.identity.Member().CAHash(), Servers: []string{}}
 	for _, p := range st.Processes {
 		if p.API != "" {
 			out.Servers = append(out.Servers, p.API)

@@ -158,7 +158,11 @@ func trash(t *testing.T, s *Server, c *api.Client) {
 	if err := b.expireTrash(ctx, time.Now(), &scarcity{}); err != nil || len(left()) != 2 {
 		t.Errorf("expired early: %v %v", left(), err)
 	}
-	if err := b.expireTrash(ctx, time.Now().Add(90*time.Minute), &scarcity{}); err != nil || !slices.Equal(left(), []string{"q/r"}) {
+	var room scarcity
+	if err := b.expireTrash(ctx, time.Now().Add(90*time.Minute), &room); err != nil || len(left()) != 2 {
+		t.Errorf("expired by a clock that may be wrong: %v %v", left(), err)
+	}
+	if err := b.expireTrash(ctx, time.Now().Add(100*time.Minute), &room); err != nil || !slices.Equal(left(), []string{"q/r"}) {
 		t.Errorf("expired: %v %v", left(), err)
 	}
 	if r, err := c.Trash.PurgeTrash(ctx, message(&atollv1.PurgeTrashRequest{ExpiredBefore: soon})); err != nil || r.Msg.Removed != 0 {
@@ -179,7 +183,7 @@ func trash(t *testing.T, s *Server, c *api.Client) {
 		old[atoll.MediumID(hours+1)] = catalog.Trash{Removed: now.Add(-time.Duration(hours) * time.Hour), Expires: now.Add(time.Hour)}
 	}
 	for early, want := range map[bool][]atoll.MediumID{false: nil, true: {3}} {
-		if got := toPurge(old, now, early); !slices.Equal(got, want) {
+		if got := new(scarcity).toPurge(old, now, early); !slices.Equal(got, want) {
 			t.Errorf("early %v: purged %v", early, got)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"sort"
 	"strings"
@@ -355,6 +356,77 @@ func (b *backend) LeaveOffice(ctx context.Context, _ *atollv1.LeaveOfficeRequest
 	return &atollv1.LeaveOfficeResponse{}, nil
 }
 
+// restartEtcd starts the embedded etcd anew if it trusts others than this server does:
+// it reads at its start whom it takes for its peers. Controllers do so one after the
+// other, and reach the catalog through each other meanwhile; one that is alone has its
+// calls wait for a moment.
+func (s *Server) restartEtcd(ctx context.Context) error {
+	stale := func() (*catalog.EtcdServer, bool) {
+		etcd := s.office.member()
+		trusted, err := os.ReadFile(s.home.path(keysDir, etcdTrust))
+		return etcd, etcd != nil && (err != nil || string(trusted) != string(s.home.identity.Member().Trusted()))
+	}
+	if _, is := stale(); !is {
+		return nil
+	}
+	if err := s.beginChange(ctx); err != nil {
+		return err
+	}
+	defer s.endChange()
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	turn, err := s.cat.Campaign(ctx, s.session(), "etcd-restart")
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err := turn.Resign(context.WithoutCancel(ctx)); err != nil {
+			s.log.Warn("the next controller has to wait until this server ends", "err", err)
+		}
+	}()
+	old, is := stale()
+	if !is {
+		return nil
+	}
+	var proxies []*etcdProxy
+	var around *catalog.Etcd
+	if others := s.otherControllers(); len(others) > 0 {
+		if proxies, around, err = s.dialTunnels(others); err == nil {
+			_, _, err = around.Range(ctx, "/", "", 1)
+		}
+		if err != nil {
+			return errors.Join(err, closeTunnels(proxies, around))
+		}
+		s.office.way.Use(around)
+	} else {
+		s.office.way.Hold()
+	}
+	s.members.setEtcd("")
+	old.Retire()
+	err = old.Close()
+	etcd, serr := s.startEtcd(ctx)
+	if err = errors.Join(err, serr); etcd == nil {
+		s.office.way.Use(old.KV()) // it is closed, and says so
+		s.fail(fmt.Errorf("start etcd again: %w", err))
+		return errors.Join(err, closeTunnels(proxies, around))
+	}
+	s.office.set(etcd, nil, nil)
+	s.office.way.Use(etcd.KV())
+	s.members.setEtcd(s.home.socket("etcd.sock"))
+	s.log.Info("etcd started again, with other authorities")
+	return errors.Join(err, closeTunnels(proxies, around))
+}
+
+func closeTunnels(proxies []*etcdProxy, kv *catalog.Etcd) (err error) {
+	if kv != nil {
+		err = kv.Close()
+	}
+	for _, p := range proxies {
+		err = errors.Join(err, p.close())
+	}
+	return err
+}
+
 func (s *Server) leaveOffice(ctx context.Context) error {
 	others := s.otherControllers()
 	if len(others) == 0 {
@@ -364,24 +436,15 @@ func (s *Server) leaveOffice(ctx context.Context) error {
 	if err == nil {
 		_, _, err = kv.Range(ctx, "/", "", 1)
 	}
-	undo := func(err error) error {
-		if kv != nil {
-			err = errors.Join(err, kv.Close())
-		}
-		for _, p := range proxies {
-			err = errors.Join(err, p.close())
-		}
-		return err
-	}
 	if err != nil {
-		return undo(err)
+		return errors.Join(err, closeTunnels(proxies, kv))
 	}
 	etcd := s.office.member()
 	etcd.Retire()
 	s.office.way.Use(kv)
 	if err := kv.RemoveMember(ctx, etcd.ID()); err != nil {
 		s.office.way.Use(etcd.KV())
-		return undo(err)
+		return errors.Join(err, closeTunnels(proxies, kv))
 	}
 	s.members.setEtcd("")
 	s.office.set(nil, proxies, kv)
@@ -414,6 +477,17 @@ func (s *Server) beginChange(ctx context.Context) error {
 }
 
 func (s *Server) endChange() { <-s.office.changing }
+
+// settled waits until no change of this server's office is under way.
+func (o *office) settled(ctx context.Context) error {
+	select {
+	case o.changing <- struct{}{}:
+		<-o.changing
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("a change of this server's office is under way: %w", atoll.ErrBusy)
+	}
+}
 
 // membersOnly refuses callers that are no server of the cluster.
 func membersOnly(ctx context.Context) error {
@@ -483,6 +557,9 @@ func (b *backend) AddController(ctx context.Context, r *atollv1.AddControllerReq
 			return c.Members.AddController
 		})
 	}
+	if err := b.s.office.settled(ctx); err != nil {
+		return nil, err
+	}
 	now, err := b.ListControllers(ctx, nil)
 	if err != nil {
 		return nil, err
@@ -528,6 +605,9 @@ func (b *backend) AddController(ctx context.Context, r *atollv1.AddControllerReq
 
 // RemoveController implements api.Backend.
 func (b *backend) RemoveController(ctx context.Context, r *atollv1.RemoveControllerRequest) (*atollv1.ListControllersResponse, error) {
+	if err := b.s.office.settled(ctx); err != nil {
+		return nil, err
+	}
 	now, err := b.ListControllers(ctx, nil)
 	if err != nil {
 		return nil, err

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
@@ -40,7 +41,7 @@ func (h *home) sameCluster(cfg *Config) error {
 	if err != nil {
 		return nil //nolint:nilerr // the token was used up when the directory joined
 	}
-	if tok.CAHash != h.identity.Member().CAHash() {
+	if tok.CAHash != h.identity.Member().CAHash() && !slices.Contains(h.rec.Former, tok.CAHash) {
 		return api.WithHint(fmt.Errorf("it belongs to cluster %v already, the token is of another: %w", h.rec.Cluster, atoll.ErrIdentity),
 			"choose an empty directory with --data to join that cluster, or leave --join and --token out")
 	}

@@ -135,8 +135,16 @@ func (s *Server) visitDB(ctx context.Context, name string) (stay *stay, err erro
 		stay, err = s.volumes.visit(ctx, catalog.KindDB, name)
 		return err
 	})
+	if stay != nil {
+		o, leave := stay.open, stay.leave
+		s.volumes.follow(o, 1)
+		stay.leave = func() {
+			s.volumes.follow(o, -1)
+			leave()
+		}
+	}
 	if owner == nil {
 		return stay, err
 	}
-	return nil, &resp.Elsewhere{Connect: func(ctx context.Context) (net.Conn, error) { return s.dialOwner(ctx, owner, protoRedis) }}
+	return nil, &resp.Elsewhere{Connect: s.toOwner(owner, protoRedis)}
 }

@@ -13,24 +13,30 @@ import (
 	"github.com/atollstore/atoll/internal/host"
 )
 
-// A medium is served by the server that owns it. The doors of the others relay their
-// clients to the same door of that one, over a connection of members whose ALPN names
-// the door. Who the client is has been looked at before; the owner believes members.
+// A medium is served by the server that owns it. The doors of the others pass on what
+// their clients want to the same door of that one, over a connection of members whose ALPN
+// names the door. Who the client is has been looked at before; the owner believes members.
 
 // openTry is how long a door waits for a medium to open here before it looks again
 // whether another server has become its owner.
 const openTry = time.Second
 
 // openOrFind calls here to open a medium, unless another server owns it, or turns out to
-// while here waits. That one is returned then.
+// while here waits, or is to become it, as this one has much to do. That one is returned
+// then.
 func (s *Server) openOrFind(ctx context.Context, id atoll.MediumID, here func(context.Context) error) (*catalog.Process, error) {
-	for {
+	for placed := false; ; {
 		n, err := (&backend{s: s}).ownerOf(ctx, id)
 		if err != nil {
 			return nil, err
 		}
 		if n != nil {
 			return &n.proc, nil
+		}
+		if !placed && !s.volumes.has(id) {
+			if placed = true; s.openElsewhere(ctx, id) {
+				continue
+			}
 		}
 		try, cancel := context.WithTimeout(ctx, openTry)
 		err = here(try)
@@ -63,9 +69,20 @@ func (s *Server) dialMember(ctx context.Context, addr, proto string) (*tls.Conn,
 // and go on.
 const relayGrace = time.Second
 
+// toOwner returns what connects to a door of a medium's owner.
+func (s *Server) toOwner(p *catalog.Process, proto string) func(context.Context) (net.Conn, error) {
+	return func(ctx context.Context) (net.Conn, error) {
+		conn, err := s.dialOwner(ctx, p, proto)
+		if err != nil {
+			return nil, err // not conn, which would be no nil
+		}
+		return conn, nil
+	}
+}
+
 // dialOwner is dialMember to a medium's owner. The connection ends soon after that one's
 // lease: its host may be gone without a word.
-func (s *Server) dialOwner(ctx context.Context, p *catalog.Process, proto string) (net.Conn, error) {
+func (s *Server) dialOwner(ctx context.Context, p *catalog.Process, proto string) (*leased, error) {
 	conn, err := s.dialMember(ctx, p.Wire, proto)
 	if err != nil {
 		return nil, err

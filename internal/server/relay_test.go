@@ -21,8 +21,8 @@ func dialNBD(t *testing.T, s *Server, name string, contexts ...string) *nbd.Clie
 	return c
 }
 
-// A volume is used at both gateways at once, whichever opened it. When its owner is gone,
-// clients of the other come again and find everything.
+// A volume is used at both gateways at once, whichever opened it. When its owner stops,
+// clients of the other go on.
 func TestRelayNBD(t *testing.T) {
 	first := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), Options{})
 	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})
@@ -79,8 +79,6 @@ func TestRelayNBD(t *testing.T) {
 		t.Errorf("read when the owner has another session: %q, %v", got[:7], err)
 	}
 	mustStop(t, second)
-	want(t, far.ReadAt(ctx, got[:7], 64<<10), atoll.ErrUnreachable)
-	far = dialNBD(t, first, "disk1")
 	if err := far.ReadAt(ctx, got[:7], 64<<10); err != nil || string(got[:7]) != "changed" {
 		t.Errorf("read after the owner's end: %q, %v", got[:7], err)
 	}

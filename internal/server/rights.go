@@ -300,6 +300,10 @@ func ruleUsers(ctx context.Context, r rights, request any) (known bool, err erro
 		if q.Name == r.user {
 			return true, nil
 		}
+	case *atollv1.RevokeCertificateRequest:
+		if q.Name == r.user && q.Server == "" {
+			return true, nil
+		}
 	case *atollv1.GetTaskRequest:
 		return true, r.ownTask(ctx, q.Id)
 	case *atollv1.CancelTaskRequest:

@@ -117,6 +117,7 @@ func TestRights(t *testing.T) {
 		{false, false, &atollv1.ChangeOwnerRequest{Path: "disk", Owner: "bob"}},
 		{true, false, &atollv1.SetPropertiesRequest{Path: "disk"}},
 		{false, false, &atollv1.SetLimitsRequest{Name: "disk"}},
+		{false, false, &atollv1.SetQuotaRequest{Name: "disk"}},
 		{true, false, &atollv1.MoveToTrashRequest{Name: "disk"}},
 		{true, true, &atollv1.RestoreTrashRequest{Path: "old"}}, // each the own one
 		{true, false, &atollv1.RestoreTrashRequest{Id: id}},
@@ -137,11 +138,19 @@ func TestRights(t *testing.T) {
 		{false, false, &atollv1.TakeOfficeRequest{}},
 		{false, false, &atollv1.LeaveOfficeRequest{}},
 		{false, false, &atollv1.RenewCertificateRequest{}},
+		{false, false, &atollv1.ListCertificatesRequest{}},
+		{true, false, &atollv1.RevokeCertificateRequest{Name: "alice"}},
+		{false, false, &atollv1.RevokeCertificateRequest{Server: "host1"}},
+		{false, false, &atollv1.ReplaceAuthorityRequest{}},
+		{false, false, &atollv1.ShareAuthorityRequest{}},
+		{false, false, &atollv1.ListTokensRequest{}},
+		{false, false, &atollv1.RevokeTokenRequest{}},
 		{false, false, &atollv1.BackupClusterRequest{}},
 		{false, false, &atollv1.ListEventsRequest{}}, // they name what is others'
 		{false, false, &atollv1.GetLoadRequest{}},
 		{false, false, &atollv1.HoldGroupRequest{}},
 		{false, false, &atollv1.RecoverVolumeRequest{Name: "disk"}},
+		{false, false, &atollv1.MoveVolumeRequest{Name: "disk"}},
 		{false, false, &atollv1.SettleGroupRequest{}},
 		{false, false, &atollv1.MountRequest{Name: "disk"}}, // on the server's machine
 		{false, false, &atollv1.UnmountRequest{}},

@@ -277,3 +277,48 @@ func TestRudeClients(t *testing.T) {
 		t.Error("a client that never ends its header is waited for")
 	}
 }
+
+// Neither strangers who connect and say nothing nor the many connections of a large
+// cluster keep a server out.
+func TestCrowd(t *testing.T) {
+	t.Parallel()
+	s, _ := watched(t)
+	m, err := s.home.authority().IssueMember(pki.Grant{Member: "guest", Roles: []string{"node"}}, time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	conf := pki.NewIdentity(m, nil).ClientTLS("")
+	conf.NextProtos = []string{protoEtcd}
+	peers := portAfter(s.cfg.Listen, 2)
+	for range 300 { // tunnels to the catalog, which stay open
+		c, err := tls.Dial("tcp", s.members.addr(), conf)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+	}
+	if !greeted(t, s.members.addr(), conf) {
+		t.Error("a server is refused because many others are connected")
+	}
+	for _, addr := range []string{s.members.addr(), peers, s.cfg.Listen} {
+		for range 1100 {
+			c, err := net.Dial("tcp", addr)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+		}
+		own := conf.Clone()
+		if addr == peers {
+			own.NextProtos = nil
+		} else if addr == s.cfg.Listen {
+			own.NextProtos = []string{"h2"}
+		}
+		c, err := tls.DialWithDialer(&net.Dialer{Timeout: time.Second}, "tcp", addr, own)
+		if err != nil {
+			t.Errorf("a server is refused at %s because of strangers: %v", addr, err)
+			continue
+		}
+		_ = c.Close()
+	}
+}

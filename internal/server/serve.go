@@ -33,7 +33,11 @@ func (s *Server) serveNBD(ctx, _ context.Context) error {
 	}
 	o.Listeners = append(o.Listeners, s.members.nbd)
 	s.nbd = nbd.Serve(o)
-	s.onStop(s.nbd.Close)
+	s.onStop(func() error {
+		defer s.followers.end()
+		defer time.AfterFunc(o.DrainTimeout, s.followers.end).Stop() // what another server does not answer
+		return s.nbd.Close()
+	})
 	return nil
 }
 
@@ -100,8 +104,7 @@ func (s *Server) guardNBD(ctx context.Context, o *nbd.Options) error {
 		o.TLSMode = nbd.TLSAllowed // for those who show a certificate
 	}
 	o.TLS = s.home.identity.GatewayTLS(own)
-	s.keys.secret, err = s.cat.Secret(ctx, "nbd")
-	return err
+	return s.keys.load(ctx, s.cat)
 }
 
 func (s *Server) nbdSocket() string {

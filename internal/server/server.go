@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/controller"
@@ -39,8 +40,10 @@ type Options struct {
 
 	offline bool // serve nobody: for CheckOffline
 
-	renewLook time.Duration // for tests; 0: an hour
-	level     int           // newest format level, for tests; 0: catalog.Level
+	// For tests.
+	renewLook  time.Duration // 0: an hour
+	weighEvery time.Duration // 0: the constant
+	level      int           // newest format level; 0: catalog.Level
 }
 
 // Took tells how long the stages of the start took.
@@ -68,10 +71,12 @@ type Server struct {
 	wire    *wire.Server
 	disks   *diskSet
 	volumes *volumeSet
-	files   *fileMounts
-	logins  *logins
-	tasks   *taskSet
-	nbd     *nbd.Server
+	// followers are what clients of NBD have.
+	followers *followers
+	files     *fileMounts
+	logins    *logins
+	tasks     *taskSet
+	nbd       *nbd.Server
 
 	neighbours *neighbours
 
@@ -120,7 +125,7 @@ type metrics struct {
 func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 	o.Faults = o.Faults || o.Demo
 	s = newServer(cfg, o)
-	debug.SetMemoryLimit(cfg.Memory*3/2 + 160<<20)
+	debug.SetMemoryLimit(heapLimit(cfg.Memory))
 	bg, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	defer func() {
@@ -141,6 +146,10 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 		}
 	}
 	s.wg.Go(func() { s.watchSession(bg) })
+	if !o.offline {
+		s.wg.Go(func() { s.heedRevoked(bg) })
+	}
+	s.wg.Go(func() { tendMemory(bg, s.volumes.cache, heapLimit(cfg.Memory)) })
 	if !o.Demo && !o.offline {
 		s.wg.Go(func() { s.keepIdentity(bg) })
 	}
@@ -207,6 +216,10 @@ func (s *Server) Stop() error {
 		return nil
 	}
 	close(s.stopping)
+	if s.files != nil { // mounts end in good order while their file systems are here
+		_ = s.files.stop()
+	}
+	s.leaveAll()
 	var errs []error
 	for i := len(s.closes) - 1; i >= 0; i-- {
 		if err := s.closes[i](); err != nil {
@@ -244,6 +257,10 @@ func (s *Server) openCatalog(ctx, _ context.Context) (err error) {
 	}
 	s.cat = cat
 	s.onStop(cat.Close)
+	if s.home.rec.Served && cat.State().Cluster.ID.IsZero() {
+		return api.WithHint(fmt.Errorf("the catalog is empty; it held the records of all volumes and nodes of cluster %v: %w", s.home.rec.Cluster, atoll.ErrNotExist),
+			`"atoll cluster restore" fills it from a backup; see whether the server's settings name the right etcd`)
+	}
 	s.cluster, err = cat.Init(ctx, catalog.Cluster{ID: s.home.rec.Cluster, Created: s.home.rec.Created, Level: s.opts.level})
 	if err == nil {
 		err = catalog.CheckLevel(s.cluster, s.opts.level)
@@ -255,6 +272,9 @@ func (s *Server) openCatalog(ctx, _ context.Context) (err error) {
 		return fmt.Errorf("the catalog is of cluster %v, the data directory %s of cluster %v: %w", s.cluster.ID, s.cfg.Data, s.home.rec.Cluster, atoll.ErrIdentity)
 	}
 	s.took.Catalog = time.Since(start)
+	if !s.home.rec.Served && !s.opts.offline {
+		return s.home.change(func(r *memberRecord) { r.Served = true })
+	}
 	return nil
 }
 
@@ -317,12 +337,13 @@ func (s *Server) startEtcd(ctx context.Context) (*catalog.EtcdServer, error) {
 	if !s.opts.Demo && !s.opts.offline {
 		o.PeerAddr = s.cfg.reach(portAfter(s.cfg.Listen, 2))
 		o.PeerTLS = catalog.EtcdTLS{
-			Cert: s.home.path(keysDir, "member.crt"), Key: s.home.path(keysDir, "member.key"), CA: s.home.path(keysDir, "ca.crt"),
+			Cert: s.home.path(keysDir, "member.crt"), Key: s.home.path(keysDir, "member.key"), CA: s.home.path(keysDir, etcdTrust),
 			ServerName: "localhost",
 		}
+		o.PeerGate, o.PeerSocket = s.home.identity.PeerTLS(), s.home.socket("peer.sock")
 	}
 	if o.PeerAddr != "" {
-		if err := writeFile(o.PeerTLS.CA, s.home.identity.Member().CAPEM()); err != nil {
+		if err := writeFile(o.PeerTLS.CA, s.home.identity.Member().Trusted()); err != nil {
 			return nil, fmt.Errorf("keys of etcd: %w", err)
 		}
 	}
@@ -378,6 +399,7 @@ func (s *Server) openMembers(_, bg context.Context) error {
 	s.members = m
 	s.onStop(m.close)
 	id := s.home.identity
+	id.Revoke(revokedIn(s.cat.State()))
 	conf := id.ClientTLS("")
 	conf.NextProtos = []string{protoWire}
 	s.peers = wire.NewPeers(wire.PeersOptions{
@@ -575,16 +597,19 @@ func (s *Server) openDisks(ctx, bg context.Context) error {
 }
 
 func (s *Server) openVolumes(_, bg context.Context) error {
-	s.volumes = newVolumeSet(s)
+	s.volumes, s.followers = newVolumeSet(s), newFollowers(s)
 	volume.RegisterCache(s.reg, s.volumes.cache)
 	s.reg.MustRegister(mediaCollector{s.volumes})
 	s.onStop(s.volumes.close)
 	s.wg.Go(func() { s.volumes.tidy(bg) })
+	s.wg.Go(func() { s.volumes.tally(bg) })
 	s.onStop(s.neighbours.close)
 	s.onStop(s.tasks.close)
 	if !s.opts.offline {
 		s.wg.Go(func() { s.lead(bg, &backend{s: s}) })
 		s.wg.Go(func() { s.tend(bg, &backend{s: s}) })
+		s.wg.Go(func() { s.weigh(bg) })
+		s.wg.Go(func() { s.shed(bg, &backend{s: s}) })
 	}
 	return nil
 }

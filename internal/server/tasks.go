@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 )
 
@@ -178,7 +179,7 @@ func (b *backend) ListTasks(ctx context.Context, r *atollv1.ListTasksRequest) (*
 	}
 	out.Tasks = append(out.Tasks, b.volumeTasks()...)
 	var mu sync.Mutex
-	err := b.others(ctx, func(c *api.Client) error {
+	err := b.others(ctx, func(_ catalog.Process, c *api.Client) error {
 		resp, err := c.Tasks.ListTasks(api.Forwarding(ctx), message(r))
 		if err != nil {
 			return err

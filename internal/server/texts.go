@@ -31,8 +31,9 @@ func named(err error, recs ...catalog.Medium) error {
 	}
 	var pairs []string
 	for _, r := range recs {
-		id, name := r.ID.String(), fmt.Sprintf("volume %q", r.Name)
-		pairs = append(pairs, "volume "+id, name, "medium "+id, name, id, fmt.Sprintf("%q", r.Name), fmt.Sprintf("medium %q", r.Name), name)
+		id, name := r.ID.String(), called(r)
+		pairs = append(pairs, "volume "+id, name, "medium "+id, name, id, fmt.Sprintf("%q", r.Name),
+			fmt.Sprintf("medium %q", r.Name), name, fmt.Sprintf("volume %q", r.Name), name)
 	}
 	text := strings.NewReplacer(pairs...).Replace(err.Error())
 	if text == err.Error() {
@@ -48,3 +49,6 @@ func taken(what, name string, err error) error {
 	}
 	return api.WithHint(fmt.Errorf("%s %q: that name is taken: %w", what, name, atoll.ErrExist), "choose another name")
 }
+
+// called is how messages call a medium: what it is, with its name.
+func called(r catalog.Medium) string { return fmt.Sprintf("%s %q", kindName(r.Kind), r.Name) }

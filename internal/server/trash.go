@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/host"
 )
 
 // scarce is the part of the raw space in use from which the trash is emptied before
@@ -27,8 +28,11 @@ const (
 )
 
 // scarcity remembers since when room is scarce while nothing is being deleted that
-// would give some back.
-type scarcity struct{ since time.Time }
+// would give some back, and what of the trash is past its time.
+type scarcity struct {
+	since time.Time
+	late  host.Overdue[atoll.MediumID]
+}
 
 // lasts notes what is seen now and reports whether the trash must give room back.
 func (c *scarcity) lasts(now time.Time, used float64, deleting bool) bool {
@@ -77,7 +81,7 @@ func (b *backend) connections(name string) int {
 // yet, so that is waited for a little.
 func (b *backend) unused(ctx context.Context, rec catalog.Medium) error {
 	busy := func(what string) error {
-		return api.WithHint(fmt.Errorf("volume %q %s: %w", rec.Name, what, atoll.ErrBusy), "disconnect its clients first")
+		return api.WithHint(fmt.Errorf("%s %s: %w", called(rec), what, atoll.ErrBusy), "disconnect its clients first")
 	}
 	for try := 0; ; try++ {
 		n := b.connections(rec.Name)
@@ -158,7 +162,7 @@ func (b *backend) DeleteVolume(ctx context.Context, r *atollv1.DeleteVolumeReque
 	out := &atollv1.DeleteVolumeResponse{Bytes: b.describe(rec).GetLogBytes()}
 	if r.DryRun {
 		if n := b.connections(rec.Name); n > 0 {
-			return nil, api.WithHint(fmt.Errorf("volume %q has %d NBD connections: %w", rec.Name, n, atoll.ErrBusy), "disconnect its clients first")
+			return nil, api.WithHint(fmt.Errorf("%s has %d NBD connections: %w", called(rec), n, atoll.ErrBusy), "disconnect its clients first")
 		}
 		o, err := b.s.volumes.acquire(ctx, rec) // only an open one tells its size
 		if err == nil {
@@ -313,17 +317,16 @@ func (b *backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) 
 
 // toPurge decides what of the trash goes now: what is past its time, or else, when
 // something must go early, the oldest.
-func toPurge(all map[atoll.MediumID]catalog.Trash, now time.Time, early bool) []atoll.MediumID {
-	var purge []atoll.MediumID
+func (c *scarcity) toPurge(all map[atoll.MediumID]catalog.Trash, now time.Time, early bool) []atoll.MediumID {
+	kept := make(map[atoll.MediumID]host.Span, len(all))
 	var oldest atoll.MediumID
 	for id, t := range all {
-		if t.Expires.Before(now) {
-			purge = append(purge, id)
-		}
+		kept[id] = host.Span{From: t.Removed, Until: t.Expires}
 		if oldest == 0 || t.Removed.Before(all[oldest].Removed) {
 			oldest = id
 		}
 	}
+	purge := c.late.Pick(kept, now)
 	if len(purge) == 0 && oldest != 0 && early {
 		purge = append(purge, oldest)
 	}
@@ -346,7 +349,7 @@ func (b *backend) expireTrash(ctx context.Context, now time.Time, c *scarcity) e
 	}
 	early := c.lasts(now, used, deleting)
 	var errs []error
-	for _, id := range toPurge(all, now, early) {
+	for _, id := range c.toPurge(all, now, early) {
 		m, err := b.s.cat.PurgeMedium(ctx, id)
 		if err != nil {
 			if !errors.Is(err, atoll.ErrNotExist) {
@@ -355,7 +358,7 @@ func (b *backend) expireTrash(ctx context.Context, now time.Time, c *scarcity) e
 			continue
 		}
 		if expires := all[id].Expires; expires.After(now) {
-			*c = scarcity{} // what is deleted now gives room back
+			c.since = time.Time{} // what is deleted now gives room back
 			b.s.log.Warn("medium purged from the trash before its time: the cluster is nearly full", "medium", id, "name", m.Name, "expires", expires, "used", used)
 		} else {
 			b.s.log.Info("medium purged from the trash", "medium", id, "name", m.Name, "expires", expires)

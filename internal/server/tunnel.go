@@ -61,10 +61,15 @@ func (p *etcdProxy) close() error {
 func (p *etcdProxy) accept() {
 	for {
 		c, err := p.l.Accept()
-		if err != nil {
-			return
+		if err == nil {
+			p.wg.Go(func() { p.serve(c) })
+			continue
 		}
-		p.wg.Go(func() { p.serve(c) })
+		select {
+		case <-p.ctx.Done():
+			return
+		case <-time.After(tunnelRetry): // such as too many open files: it may pass
+		}
 	}
 }
 

@@ -99,7 +99,7 @@ func (b *backend) Authenticate(ctx context.Context, r *atollv1.AuthenticateReque
 }
 
 func userMessage(u catalog.User) *atollv1.User {
-	return &atollv1.User{Name: u.Name, HasPassword: u.Hash != "", Strict: u.Strict, Admin: u.Admin, Created: timestamppb.New(u.Created)}
+	return &atollv1.User{QuotaBytes: u.Quota, Name: u.Name, HasPassword: u.Hash != "", Strict: u.Strict, Admin: u.Admin, Created: timestamppb.New(u.Created)}
 }
 
 // CreateUser implements api.Users.
@@ -133,7 +133,11 @@ func (b *backend) ListUsers(ctx context.Context, _ *atollv1.ListUsersRequest) (*
 	}
 	out := &atollv1.ListUsersResponse{}
 	for _, u := range users {
-		out.Users = append(out.Users, userMessage(u))
+		m := userMessage(u)
+		if m.UsedBytes, err = b.used(ctx, u); err != nil {
+			return nil, err
+		}
+		out.Users = append(out.Users, m)
 	}
 	return out, nil
 }
@@ -175,7 +179,7 @@ func (b *backend) UpdateUser(ctx context.Context, r *atollv1.UpdateUserRequest) 
 
 // CertifyUser implements api.Users.
 func (b *backend) CertifyUser(ctx context.Context, r *atollv1.CertifyUserRequest) (*atollv1.CertifyUserResponse, error) {
-	ca := b.s.home.authority()
+	ca := b.s.home.issuer()
 	if ca == nil {
 		return viaController(ctx, b, r, func(c *api.Client) method[atollv1.CertifyUserRequest, atollv1.CertifyUserResponse] {
 			return c.Users.CertifyUser
@@ -189,16 +193,31 @@ func (b *backend) CertifyUser(ctx context.Context, r *atollv1.CertifyUserRequest
 	if r.Life != nil {
 		life = r.Life.AsDuration()
 	}
-	c, err := ca.IssueUser(u.Name, life, time.Now())
+	if life <= 0 || life > pki.MaxUserLife {
+		return nil, fmt.Errorf("certificate for %v: want at most %v: %w", life, pki.MaxUserLife, atoll.ErrInvalid)
+	}
+	now := time.Now()
+	at, err := b.s.cat.NoteCertificate(ctx, catalog.Certificate{User: u.Name, Issued: now, Expires: now.Add(life)})
+	if err != nil {
+		return nil, err
+	}
+	c, err := ca.IssueUser(u.Name, life, at)
 	if err != nil {
 		return nil, err
 	}
 	b.s.log.Info("user certified", "user", u.Name, "expires", c.Expires)
-	return &atollv1.CertifyUserResponse{Certificate: string(c.Cert), Key: string(c.Key), Ca: string(c.CA), Expires: timestamppb.New(c.Expires)}, nil
+	return &atollv1.CertifyUserResponse{Certificate: string(c.Cert), Key: string(c.Key), Ca: string(b.s.home.trusted(ca)), Expires: timestamppb.New(c.Expires)}, nil
 }
 
-// DeleteUser implements api.Users.
+// DeleteUser implements api.Users. The user's certificates go, too: they are not for
+// one who gets the name later.
 func (b *backend) DeleteUser(ctx context.Context, r *atollv1.DeleteUserRequest) (*atollv1.DeleteUserResponse, error) {
+	c := catalog.Certificate{User: r.Name}
+	if have, is := b.s.cat.State().Certificates[c.Subject()]; is && have.Valid() {
+		if _, err := b.s.cat.RevokeCertificate(ctx, c, have.Expires); err != nil {
+			return nil, err
+		}
+	}
 	return &atollv1.DeleteUserResponse{}, b.s.cat.RemoveUser(ctx, r.Name)
 }
 

@@ -138,7 +138,16 @@ func (b *backend) CreateVersion(ctx context.Context, r *atollv1.CreateVersionReq
 			return out, err
 		}
 	}
-	return b.createVersions(ctx, recs, r, "", nil)
+	out, err := b.createVersions(ctx, recs, r, "", nil)
+	if err != nil || !api.Forwarded(ctx) {
+		return out, err
+	}
+	for _, rec := range recs { // whoever asked reads them without us
+		if err := b.s.volumes.settled(ctx, rec.ID); err != nil {
+			return nil, err
+		}
+	}
+	return out, nil
 }
 
 // createVersions makes versions of volumes of this server at one point. When others

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -40,16 +41,22 @@ type openVolume struct {
 	err    error
 	medium *medium.Medium
 	vol    *volume.Volume
-	dev    nbd.Device    // vol with its limits, as gateways see it
+	raw    *device       // vol as gateways see it
+	dev    nbd.Device    // raw with its limits
 	limits *qos.Throttle // of dev
+	room   *allowance    // of what lies in vol, and of dev
 	inside inside        // what lies in vol
+	work   atomic.Int64  // about requests a second lately (weigh)
+	done   atomic.Int64  // of them, when they were last counted
 
 	// Guarded by volumeSet.mu.
 	refs    int
-	users   int       // of refs, those of gateways
-	idle    time.Time // since when refs is 0
-	staging *staging  // an import is under way: only it may use the volume
-	leave   func()    // has the tender end its visit, nil when it has none
+	users   int        // of refs, those of gateways
+	idle    time.Time  // since when refs is 0
+	staging *staging   // an import is under way: only it may use the volume
+	leave   func()     // has the tender end its visit, nil when it has none
+	guests  int        // of refs, those besides users that find the medium wherever it is
+	heir    atoll.UUID // of the process that is to own it next, when it is closed
 }
 
 // volumeSet opens volumes on demand, shares them among users, and closes idle
@@ -234,7 +241,7 @@ func (v *volumeSet) load(o *openVolume, rec catalog.Medium) {
 		opts.Force = v.isForced(rec.ID)
 		opts.Trashed = rec.State == catalog.MediumTrashed // its checker says so; nobody else finds one
 		before, herr := v.s.cat.Head(ctx, rec.ID)
-		if m, err = medium.Open(ctx, opts, rec.ID); err == nil && herr == nil && !before.Process.IsZero() {
+		if m, err = medium.Open(ctx, opts, rec.ID); err == nil && herr == nil && !before.Process.IsZero() && !before.Clean {
 			v.s.note(ctx, catalog.Event{Kind: "medium", Text: "taken over from an owner whose lease had ended", Object: rec.Name})
 		}
 	}
@@ -248,8 +255,9 @@ func (v *volumeSet) load(o *openVolume, rec catalog.Medium) {
 			Log: v.s.log.With("medium", rec.ID), Metrics: v.s.metrics.volume, Background: v.s.users,
 		})
 		if err == nil {
-			o.medium = m
+			o.medium, o.room = m, newAllowance(o, rec)
 			if err = tidyImports(ctx, o); err == nil {
+				o.inside.room = o.room
 				err = o.inside.open(ctx, v, o.vol, rec)
 			}
 			if err != nil {
@@ -265,7 +273,8 @@ func (v *volumeSet) load(o *openVolume, rec catalog.Medium) {
 	if err == nil {
 		o.limits = qos.New()
 		v.applyLimits(o, m.Info())
-		o.dev = nbd.Limited(&device{Volume: o.vol, ops: v.s.metrics.ops, state: o.state}, o.limits)
+		o.raw = &device{Volume: o.vol, ops: v.s.metrics.ops, state: o.state, room: o.room}
+		o.dev = nbd.Limited(o.raw, o.limits)
 		v.s.metrics.ops.open.Observe(time.Since(begun).Seconds())
 	}
 	v.mu.Lock()
@@ -295,6 +304,21 @@ func (v *volumeSet) ended(ctx context.Context, o *openVolume) error {
 		case <-ctx.Done():
 			return fmt.Errorf("wait until it is closed: %w", atoll.ErrTimeout)
 		}
+	}
+}
+
+// awaitLeft waits while a medium is on its way from here to another server.
+func (v *volumeSet) awaitLeft(ctx context.Context, id atoll.MediumID) {
+	v.mu.Lock()
+	old := v.mu.ending[id]
+	leaves := old != nil && !old.heir.IsZero()
+	v.mu.Unlock()
+	if !leaves {
+		return
+	}
+	select {
+	case <-old.ended:
+	case <-ctx.Done():
 	}
 }
 
@@ -414,7 +438,10 @@ func (v *volumeSet) shut(o *openVolume) error {
 	err := errors.Join(o.inside.close(held), o.vol.Close(held))
 	release()
 	wg.Wait()
-	return errors.Join(err, o.medium.Close(ctx))
+	if err != nil {
+		o.medium.Doubt()
+	}
+	return errors.Join(err, o.medium.HandOver(ctx, o.heir))
 }
 
 // tidy closes idle volumes.

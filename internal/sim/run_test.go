@@ -26,6 +26,7 @@ import (
 type config struct {
 	seed        uint64
 	trace       bool
+	lines       bool // keep the events, to compare them
 	wire        bool // the wire protocol instead of the mesh
 	nodes       int
 	clients     int // of each gateway

@@ -16,7 +16,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// TestSeeds runs many seeds, and every fifth twice. ATOLL_SIM_SEEDS sets how
+// TestSeeds runs many seeds, the first 200 and then every fifth twice. ATOLL_SIM_SEEDS sets how
 // many, ATOLL_SIM_SEED runs one of them (of ATOLL_SIM_FAMILY) and prints its
 // trace. ATOLL_SIM_ALL goes on after a failure.
 func TestSeeds(t *testing.T) {
@@ -39,27 +39,30 @@ func TestSeeds(t *testing.T) {
 	for i := 0; i < count && (!t.Failed() || os.Getenv("ATOLL_SIM_ALL") != ""); i++ {
 		seed, f := uint64(i/int(families)), family(i%int(families))
 		t.Run(fmt.Sprintf("%s/%d", familyNames[f], seed), func(t *testing.T) {
-			r := run(t, newConfig(seed, f))
+			cfg := newConfig(seed, f)
+			cfg.lines = i < 200 || i%5 == 0
+			r := run(t, cfg)
 			if r.err != nil {
 				t.Fatalf("%v\nrepeat: %s", r.err, repeat(f, seed))
 			}
 			events, ops = events+r.events, ops+len(r.hist.ops)
-			if i%5 != 0 {
+			if !cfg.lines {
 				return
 			}
-			again := run(t, newConfig(seed, f))
+			again := run(t, cfg)
 			if again.err != nil {
 				t.Fatalf("second run: %v\nrepeat: %s", again.err, repeat(f, seed))
 			}
 			twice++
 			if again.sum != r.sum {
 				differ++
-				t.Logf("two runs differ: %d events and %d\nrepeat: %s", r.events, again.events, repeat(f, seed))
+				t.Logf("two runs differ: %d events and %d\n%s\nrepeat: %s", r.events, again.events, difference(r.log, again.log), repeat(f, seed))
 			}
 		})
 	}
-	// About one of twenty differs.
-	if randomAt != 0 && twice >= 20 && differ > twice/5 {
+	// About one of a hundred differs: a context cancels its children in an order that
+	// depends on their addresses. Alone in a process such a seed repeats.
+	if randomAt != 0 && twice >= 20 && differ > max(1, twice/20) {
 		t.Errorf("two runs of a seed differed %d times of %d", differ, twice)
 	}
 	t.Logf("%d seeds, %d operations, %d events; of %d that ran twice %d differed", count, ops, events, twice, differ)

@@ -144,7 +144,7 @@ func (w *world) note(kind string, parts ...any) {
 	w.mu.sum += h
 	w.mu.events++
 	w.mu.last[kind]++
-	if w.cfg.trace {
+	if w.cfg.trace || w.cfg.lines {
 		w.mu.log = append(w.mu.log, line)
 	}
 }

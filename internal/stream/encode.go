@@ -25,15 +25,12 @@ type Encoding struct {
 	Read func(ctx context.Context, b atoll.BlockNo, dst []byte) error
 }
 
-// encodeAhead is how many batches are on their way to the nodes at once.
-const encodeAhead = 2
-
 // readBackPiece is how many bytes of a shard are read back at once.
 const readBackPiece = 1 << 20
 
 // Encode writes a coded segment: every shard to its node. When it returns nil
-// all shards are sealed, on stable storage, and were read back. After an error
-// the name is used up: whatever is on nodes is to be deleted.
+// all shards are sealed and on stable storage, and a part of each was read back.
+// After an error the name is used up: whatever is on nodes is to be deleted.
 func (n *Nodes) Encode(ctx context.Context, e Encoding) error {
 	if err := e.Shape.Check(); err != nil {
 		return fmt.Errorf("encode segment %v: %w", e.Seg, err)
@@ -151,39 +148,46 @@ type codedBatch struct {
 	done    chan *wire.Append
 }
 
-// write sends all batches, a few ahead of the answers, and reads back what was
-// answered while it goes on. Nothing of it is under way when it returns, but what
-// nodes were sent and have not answered.
-func (w *encoding) write(ctx context.Context) (err error) {
-	reads, ctx := errgroup.WithContext(ctx)
-	reads.SetLimit(encodeAhead)
-	defer func() { err = errors.Join(err, reads.Wait()) }()
-	var fly []*codedBatch
-	landed := 0
-	land := func() {
-		if e := w.wait(ctx, fly[0]); err == nil {
-			err = e
+// write makes a batch while those before are on their way, and reads one back, another
+// one in each segment: a disk that does not keep what it says it does is found out by
+// that. Damage of single blocks is the scrub's to find, as in copies; until then each
+// stripe bears as much of it as the code has parity. Nothing of it is under way when it
+// returns, but what nodes were sent and have not answered.
+func (w *encoding) write(ctx context.Context) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	var wg sync.WaitGroup
+	made, sent := make(chan *codedBatch), make(chan *codedBatch)
+	wg.Go(func() {
+		defer close(made)
+		for i := 0; i < w.Shape.Batches() && ctx.Err() == nil; i++ {
+			b, err := w.batch(ctx, i)
+			if err != nil {
+				stop(err)
+				return
+			}
+			made <- b
 		}
-		fly = fly[1:]
-		if i := landed; err == nil {
-			reads.Go(func() error { return w.readBack(ctx, i) })
+	})
+	wg.Go(func() { // while one is waited for, the next one is on its way
+		defer close(sent)
+		i := 0
+		for b := range made {
+			w.send(b, i)
+			sent <- b
+			i++
 		}
-		landed++
+	})
+	for b := range sent {
+		if err := w.wait(ctx, b); err != nil {
+			stop(err)
+		}
 	}
-	for i := 0; i < w.Shape.Batches() && err == nil; i++ {
-		var b *codedBatch
-		if b, err = w.batch(ctx, i); err != nil {
-			break
-		}
-		w.send(b, i)
-		if fly = append(fly, b); len(fly) >= encodeAhead {
-			land()
-		}
+	wg.Wait()
+	if err := context.Cause(ctx); err != nil {
+		return err
 	}
-	for len(fly) > 0 {
-		land()
-	}
-	return err
+	return w.readBack(ctx, int(w.Seg.Ordinal)%w.Shape.Batches())
 }
 
 // readBack reads batch i of every shard, which verifies it.

@@ -358,10 +358,10 @@ func (w *widener) flush() bool {
 
 // fetch reads a chunk and finds out which of its parts go into the stream.
 func (d *differ) fetch(ctx context.Context, c *chunk) error {
-	p := c.buf.Bytes()
-	if err := d.to.ReadAt(ctx, p, c.off); err != nil {
-		return fmt.Errorf("read volume at %d: %w", c.off, err)
+	if err := c.read(ctx, d.to); err != nil {
+		return err
 	}
+	p := c.buf.Bytes()
 	c.parts = c.parts[:0]
 	for at := int64(0); at < c.n; {
 		n, zero := pageRun(p[at:], c.off+at)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/host"
 )
 
 // NBD is a Disk behind an NBD server. All methods may be called concurrently.
@@ -17,7 +18,7 @@ var _ Disk = (*NBD)(nil)
 // OpenNBD connects to an export with conns connections. conf is for nbds, nil for
 // the usual one.
 func OpenNBD(ctx context.Context, uri string, conns int, conf *tls.Config) (*NBD, error) {
-	p, err := nbd.Open(ctx, uri, conns, nbd.DialOptions{TLS: conf})
+	p, err := nbd.Open(ctx, uri, conns, nbd.DialOptions{TLS: conf, Share: true})
 	if err != nil {
 		return nil, err
 	}
@@ -33,6 +34,11 @@ func (d *NBD) ReadOnly() bool { return d.pool.Features().ReadOnly }
 // ReadAt fills p from offset off.
 func (d *NBD) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return d.pool.ReadAt(ctx, p, off)
+}
+
+// Fetch returns n bytes from offset off, to be read and released only.
+func (d *NBD) Fetch(ctx context.Context, off int64, n int) (*host.Buffer, error) {
+	return d.pool.Fetch(ctx, off, n)
 }
 
 // WriteAt writes p at offset off.

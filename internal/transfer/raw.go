@@ -3,7 +3,6 @@ package transfer
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"io"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -75,13 +74,10 @@ func ExportRaw(ctx context.Context, s Contents, w io.Writer, o ExportOptions) (R
 			return walkRaw(ctx, s, from, emit)
 		},
 		fetch: func(ctx context.Context, c *chunk) error {
-			if err := s.ReadAt(ctx, c.buf.Bytes(), c.off); err != nil {
-				return fmt.Errorf("read volume at %d: %w", c.off, err)
+			err := c.read(ctx, s)
+			if err != nil || !anywhere {
+				return err
 			}
-			if !anywhere {
-				return nil
-			}
-			var err error
 			c.data, err = f.writeAnywhere(c.buf.Bytes(), c.off)
 			return err
 		},

@@ -16,7 +16,7 @@ const defaultConcurrency = 10
 type chunk struct {
 	off, n int64
 	hole   bool         // reads as zeros, buf is nil
-	buf    *host.Buffer // of n bytes
+	buf    *host.Buffer // of n bytes, set by fetch; not to be changed
 	parts  []part       // set by a diff's fetch
 	data   int64        // bytes that fetch has written already
 	ready  chan error   // takes one
@@ -27,7 +27,7 @@ type window struct {
 	limit int // chunks between walk and use
 	// walk calls emit for chunks by ascending offsets until it returns false.
 	walk func(ctx context.Context, emit func(off, n int64, hole bool) bool) error
-	// fetch reads the chunk's bytes into its buffer; several run at once.
+	// fetch reads the chunk's bytes; several run at once.
 	fetch func(ctx context.Context, c *chunk) error
 	// use gets the chunks in the order of walk, one at a time. The buffer is
 	// valid until it returns.
@@ -94,8 +94,28 @@ func (w *window) start(ctx context.Context, wg *sync.WaitGroup, c *chunk) {
 		c.ready <- nil
 		return
 	}
-	c.buf = host.Alloc(int(c.n))
 	wg.Go(func() { c.ready <- w.fetch(ctx, c) })
+}
+
+// fetcher is contents that know better than their reader where to read to.
+type fetcher interface {
+	// Fetch returns n bytes from offset off, which the caller must not change,
+	// and releases.
+	Fetch(ctx context.Context, off int64, n int) (*host.Buffer, error)
+}
+
+// read reads the chunk from s.
+func (c *chunk) read(ctx context.Context, s Contents) (err error) {
+	if f, ok := s.(fetcher); ok {
+		c.buf, err = f.Fetch(ctx, c.off, int(c.n))
+	} else {
+		c.buf = host.Alloc(int(c.n))
+		err = s.ReadAt(ctx, c.buf.Bytes(), c.off)
+	}
+	if err != nil {
+		return fmt.Errorf("read volume at %d: %w", c.off, err)
+	}
+	return nil
 }
 
 // lister tells of consecutive ranges from off on which ones are so.

@@ -31,6 +31,13 @@ func TestRoundTrip(t *testing.T) {
 		if err != nil || !reflect.DeepEqual(got, x) {
 			t.Errorf("%#v became %s, then %#v, %v", x, text, got, err)
 		}
+		x = []any{x, map[string]any{"long": bytes.Repeat([]byte{7}, 600)}, bytes.Repeat([]byte{8}, 5000), x}
+		if text, err = Pack(x); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := Unpack(text); err != nil || !reflect.DeepEqual(got, x) {
+			t.Errorf("%#v was packed as %q, then %#v, %v", x, text, got, err)
+		}
 	}
 	if text, err := Marshal(pair{7, "a", 1}); err != nil || !bytes.Contains(text, []byte(`"score":7`)) || bytes.Contains(text, []byte("Hidden")) {
 		t.Errorf("struct: %s %v", text, err)
@@ -71,6 +78,26 @@ func TestAssign(t *testing.T) {
 			t.Errorf("%#v into %T: %v", c.from, c.dst, err)
 		}
 	}
+}
+
+// No packed value leads out of its bytes.
+func FuzzUnpack(f *testing.F) {
+	whole, err := Pack([]any{"x", bytes.Repeat([]byte("ab"), 400)})
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(whole)
+	f.Add(whole[:len(whole)-1])
+	f.Add([]byte("\x00\x00\x00\x10{\"$raw\": \"1:99\"}"))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		x, err := Unpack(b)
+		if err != nil {
+			return
+		}
+		if _, err := Pack(x); err != nil {
+			t.Errorf("%q was read as %#v: %v", b, x, err)
+		}
+	})
 }
 
 func FuzzUnmarshal(f *testing.F) {

@@ -130,7 +130,7 @@ export async function trash(el, signal) {
   add(el, h('div', { class: 'head' }, h('h1', { class: 'grow' }, 'Trash')), box)
   const draw = async () => {
     const list = (await call('TrashService/ListTrash', {}, signal)).entries ?? []
-    const back = e => call('TrashService/RestoreTrash', { id: e.id }).then(r => { toast(`${r.path} is back.`, 'atoll volume trash restore ' + quote(e.path)); return draw() }).catch(told)
+    const back = e => call('TrashService/RestoreTrash', { id: e.id }).then(r => { toast(`${r.path} is back.`, 'atoll trash restore ' + quote(e.path)); return draw() }).catch(told)
     const purge = e => ask({ title: `Delete ${e.path} for good?`, note: 'Its data and all its versions are lost.', danger: true, button: 'Delete for good', run: async () => { await call('TrashService/PurgeTrash', { id: e.id }); await draw() } })
     fill(box, list.length ? h('div', { class: 'scroll' }, h('table', {}, h('thead', {}, h('tr', {}, ['Name', 'Kind', 'Removed', 'Goes', ''].map(t => h('th', {}, t)))), h('tbody', {}, list.map(e => h('tr', {}, h('td', { class: 'n' }, e.path), h('td', {}, e.kind), h('td', {}, when(e.removed)),
       h('td', {}, e.expires ? new Date(e.expires).toLocaleString() : 'never'), h('td', { class: 'acts' }, h('button', { class: 'link', onclick: () => back(e) }, 'Put back'), h('button', { class: 'link danger', onclick: () => purge(e) }, 'Delete'))))))) : h('p', { class: 'soft' }, 'The trash is empty. What is removed stays here for a day.'))

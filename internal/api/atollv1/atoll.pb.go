@@ -147,6 +147,8 @@ type GetStatusResponse struct {
 	Scrub            *Scrub                 `protobuf:"bytes,20,opt,name=scrub,proto3" json:"scrub,omitempty"`
 	Notes            []string               `protobuf:"bytes,21,rep,name=notes,proto3" json:"notes,omitempty"` // what could be better, and takes nothing from health
 	Kept             []*KeptMedium          `protobuf:"bytes,18,rep,name=kept,proto3" json:"kept,omitempty"`   // deleted media whose data clones still need; the first of many
+	FileSystems      int32                  `protobuf:"varint,22,opt,name=file_systems,json=fileSystems,proto3" json:"file_systems,omitempty"`
+	Databases        int32                  `protobuf:"varint,23,opt,name=databases,proto3" json:"databases,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -326,6 +328,20 @@ func (x *GetStatusResponse) GetKept() []*KeptMedium {
 		return x.Kept
 	}
 	return nil
+}
+
+func (x *GetStatusResponse) GetFileSystems() int32 {
+	if x != nil {
+		return x.FileSystems
+	}
+	return 0
+}
+
+func (x *GetStatusResponse) GetDatabases() int32 {
+	if x != nil {
+		return x.Databases
+	}
+	return 0
 }
 
 // Repair is how far the replacement of members of copysets is.
@@ -579,6 +595,8 @@ type Process struct {
 	Version       string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
 	Started       *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=started,proto3" json:"started,omitempty"`
 	Answering     bool                   `protobuf:"varint,10,opt,name=answering,proto3" json:"answering,omitempty"` // this is the process that answers
+	Media         int32                  `protobuf:"varint,11,opt,name=media,proto3" json:"media,omitempty"`         // that it owns, as of some seconds ago
+	Work          int64                  `protobuf:"varint,12,opt,name=work,proto3" json:"work,omitempty"`           // about requests a second to these, large ones counting as several
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -681,6 +699,20 @@ func (x *Process) GetAnswering() bool {
 		return x.Answering
 	}
 	return false
+}
+
+func (x *Process) GetMedia() int32 {
+	if x != nil {
+		return x.Media
+	}
+	return 0
+}
+
+func (x *Process) GetWork() int64 {
+	if x != nil {
+		return x.Work
+	}
+	return 0
 }
 
 type ListNodesRequest struct {
@@ -2203,6 +2235,682 @@ func (x *RenewCertificateResponse) GetCa() []byte {
 	return nil
 }
 
+type ListCertificatesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCertificatesRequest) Reset() {
+	*x = ListCertificatesRequest{}
+	mi := &file_atoll_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCertificatesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCertificatesRequest) ProtoMessage() {}
+
+func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCertificatesRequest.ProtoReflect.Descriptor instead.
+func (*ListCertificatesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{33}
+}
+
+type ListCertificatesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Certificates  []*Certificate         `protobuf:"bytes,1,rep,name=certificates,proto3" json:"certificates,omitempty"`
+	Authorities   []*Authority           `protobuf:"bytes,2,rep,name=authorities,proto3" json:"authorities,omitempty"` // the one that issues comes first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCertificatesResponse) Reset() {
+	*x = ListCertificatesResponse{}
+	mi := &file_atoll_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCertificatesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCertificatesResponse) ProtoMessage() {}
+
+func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCertificatesResponse.ProtoReflect.Descriptor instead.
+func (*ListCertificatesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *ListCertificatesResponse) GetCertificates() []*Certificate {
+	if x != nil {
+		return x.Certificates
+	}
+	return nil
+}
+
+func (x *ListCertificatesResponse) GetAuthorities() []*Authority {
+	if x != nil {
+		return x.Authorities
+	}
+	return nil
+}
+
+type Authority struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          string                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`               // SHA-256 of the certificate
+	Certificate   string                 `protobuf:"bytes,2,opt,name=certificate,proto3" json:"certificate,omitempty"` // PEM
+	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`             // issues, next or former
+	Expires       *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expires,proto3" json:"expires,omitempty"`
+	From          *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=from,proto3" json:"from,omitempty"`   // when the next one is to issue
+	Waits         []string               `protobuf:"bytes,6,rep,name=waits,proto3" json:"waits,omitempty"` // servers that have to do their part first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Authority) Reset() {
+	*x = Authority{}
+	mi := &file_atoll_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Authority) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Authority) ProtoMessage() {}
+
+func (x *Authority) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Authority.ProtoReflect.Descriptor instead.
+func (*Authority) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *Authority) GetHash() string {
+	if x != nil {
+		return x.Hash
+	}
+	return ""
+}
+
+func (x *Authority) GetCertificate() string {
+	if x != nil {
+		return x.Certificate
+	}
+	return ""
+}
+
+func (x *Authority) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *Authority) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+func (x *Authority) GetFrom() *timestamppb.Timestamp {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *Authority) GetWaits() []string {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+type ReplaceAuthorityRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	After         *durationpb.Duration   `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`    // how long the old one goes on
+	Leaked        bool                   `protobuf:"varint,2,opt,name=leaked,proto3" json:"leaked,omitempty"` // connections made with certificates of the old one end with it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplaceAuthorityRequest) Reset() {
+	*x = ReplaceAuthorityRequest{}
+	mi := &file_atoll_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplaceAuthorityRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplaceAuthorityRequest) ProtoMessage() {}
+
+func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplaceAuthorityRequest.ProtoReflect.Descriptor instead.
+func (*ReplaceAuthorityRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *ReplaceAuthorityRequest) GetAfter() *durationpb.Duration {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *ReplaceAuthorityRequest) GetLeaked() bool {
+	if x != nil {
+		return x.Leaked
+	}
+	return false
+}
+
+type ShareAuthorityRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          string                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareAuthorityRequest) Reset() {
+	*x = ShareAuthorityRequest{}
+	mi := &file_atoll_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareAuthorityRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareAuthorityRequest) ProtoMessage() {}
+
+func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareAuthorityRequest.ProtoReflect.Descriptor instead.
+func (*ShareAuthorityRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *ShareAuthorityRequest) GetHash() string {
+	if x != nil {
+		return x.Hash
+	}
+	return ""
+}
+
+type ShareAuthorityResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ca            []byte                 `protobuf:"bytes,1,opt,name=ca,proto3" json:"ca,omitempty"`
+	CaKey         []byte                 `protobuf:"bytes,2,opt,name=ca_key,json=caKey,proto3" json:"ca_key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareAuthorityResponse) Reset() {
+	*x = ShareAuthorityResponse{}
+	mi := &file_atoll_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareAuthorityResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareAuthorityResponse) ProtoMessage() {}
+
+func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareAuthorityResponse.ProtoReflect.Descriptor instead.
+func (*ShareAuthorityResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *ShareAuthorityResponse) GetCa() []byte {
+	if x != nil {
+		return x.Ca
+	}
+	return nil
+}
+
+func (x *ShareAuthorityResponse) GetCaKey() []byte {
+	if x != nil {
+		return x.CaKey
+	}
+	return nil
+}
+
+type Certificate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Server        string                 `protobuf:"bytes,1,opt,name=server,proto3" json:"server,omitempty"`   // id of the server, or else
+	User          string                 `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`       // name of the user that it is of
+	Host          string                 `protobuf:"bytes,3,opt,name=host,proto3" json:"host,omitempty"`       // of the server
+	Expires       *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expires,proto3" json:"expires,omitempty"` // the last one
+	Revoked       *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=revoked,proto3" json:"revoked,omitempty"` // what was issued until then is void
+	Valid         bool                   `protobuf:"varint,6,opt,name=valid,proto3" json:"valid,omitempty"`    // there is one that is not revoked
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Certificate) Reset() {
+	*x = Certificate{}
+	mi := &file_atoll_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Certificate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Certificate) ProtoMessage() {}
+
+func (x *Certificate) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
+func (*Certificate) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *Certificate) GetServer() string {
+	if x != nil {
+		return x.Server
+	}
+	return ""
+}
+
+func (x *Certificate) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *Certificate) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *Certificate) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+func (x *Certificate) GetRevoked() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Revoked
+	}
+	return nil
+}
+
+func (x *Certificate) GetValid() bool {
+	if x != nil {
+		return x.Valid
+	}
+	return false
+}
+
+type RevokeCertificateRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Server        string                 `protobuf:"bytes,1,opt,name=server,proto3" json:"server,omitempty"` // its id or host name; or else
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`     // of a user
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeCertificateRequest) Reset() {
+	*x = RevokeCertificateRequest{}
+	mi := &file_atoll_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeCertificateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeCertificateRequest) ProtoMessage() {}
+
+func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeCertificateRequest.ProtoReflect.Descriptor instead.
+func (*RevokeCertificateRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *RevokeCertificateRequest) GetServer() string {
+	if x != nil {
+		return x.Server
+	}
+	return ""
+}
+
+func (x *RevokeCertificateRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ListTokensRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTokensRequest) Reset() {
+	*x = ListTokensRequest{}
+	mi := &file_atoll_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTokensRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTokensRequest) ProtoMessage() {}
+
+func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
+func (*ListTokensRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{41}
+}
+
+type ListTokensResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tokens        []*Token               `protobuf:"bytes,1,rep,name=tokens,proto3" json:"tokens,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListTokensResponse) Reset() {
+	*x = ListTokensResponse{}
+	mi := &file_atoll_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListTokensResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListTokensResponse) ProtoMessage() {}
+
+func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
+func (*ListTokensResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *ListTokensResponse) GetTokens() []*Token {
+	if x != nil {
+		return x.Tokens
+	}
+	return nil
+}
+
+type Token struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Created       *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=created,proto3" json:"created,omitempty"`
+	Expires       *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expires,proto3" json:"expires,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Token) Reset() {
+	*x = Token{}
+	mi := &file_atoll_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Token) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Token) ProtoMessage() {}
+
+func (x *Token) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Token.ProtoReflect.Descriptor instead.
+func (*Token) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *Token) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Token) GetCreated() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Created
+	}
+	return nil
+}
+
+func (x *Token) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+type RevokeTokenRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeTokenRequest) Reset() {
+	*x = RevokeTokenRequest{}
+	mi := &file_atoll_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeTokenRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeTokenRequest) ProtoMessage() {}
+
+func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
+func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *RevokeTokenRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type RevokeTokenResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeTokenResponse) Reset() {
+	*x = RevokeTokenResponse{}
+	mi := &file_atoll_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeTokenResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeTokenResponse) ProtoMessage() {}
+
+func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
+func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{45}
+}
+
 type BackupClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2211,7 +2919,7 @@ type BackupClusterRequest struct {
 
 func (x *BackupClusterRequest) Reset() {
 	*x = BackupClusterRequest{}
-	mi := &file_atoll_proto_msgTypes[33]
+	mi := &file_atoll_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2223,7 +2931,7 @@ func (x *BackupClusterRequest) String() string {
 func (*BackupClusterRequest) ProtoMessage() {}
 
 func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[33]
+	mi := &file_atoll_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2236,7 +2944,7 @@ func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterRequest.ProtoReflect.Descriptor instead.
 func (*BackupClusterRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{33}
+	return file_atoll_proto_rawDescGZIP(), []int{46}
 }
 
 type BackupClusterResponse struct {
@@ -2248,7 +2956,7 @@ type BackupClusterResponse struct {
 
 func (x *BackupClusterResponse) Reset() {
 	*x = BackupClusterResponse{}
-	mi := &file_atoll_proto_msgTypes[34]
+	mi := &file_atoll_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2260,7 +2968,7 @@ func (x *BackupClusterResponse) String() string {
 func (*BackupClusterResponse) ProtoMessage() {}
 
 func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[34]
+	mi := &file_atoll_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2273,7 +2981,7 @@ func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterResponse.ProtoReflect.Descriptor instead.
 func (*BackupClusterResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{34}
+	return file_atoll_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *BackupClusterResponse) GetData() []byte {
@@ -2299,7 +3007,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_atoll_proto_msgTypes[35]
+	mi := &file_atoll_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2311,7 +3019,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[35]
+	mi := &file_atoll_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2324,7 +3032,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{35}
+	return file_atoll_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Event) GetId() string {
@@ -2397,7 +3105,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_atoll_proto_msgTypes[36]
+	mi := &file_atoll_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2409,7 +3117,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[36]
+	mi := &file_atoll_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2422,7 +3130,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{36}
+	return file_atoll_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ListEventsRequest) GetSince() *timestamppb.Timestamp {
@@ -2475,7 +3183,7 @@ type GetLoadRequest struct {
 
 func (x *GetLoadRequest) Reset() {
 	*x = GetLoadRequest{}
-	mi := &file_atoll_proto_msgTypes[37]
+	mi := &file_atoll_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2487,7 +3195,7 @@ func (x *GetLoadRequest) String() string {
 func (*GetLoadRequest) ProtoMessage() {}
 
 func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[37]
+	mi := &file_atoll_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2500,7 +3208,7 @@ func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadRequest.ProtoReflect.Descriptor instead.
 func (*GetLoadRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{37}
+	return file_atoll_proto_rawDescGZIP(), []int{50}
 }
 
 // Counters only rise; whoever asks twice gets rates.
@@ -2515,7 +3223,7 @@ type GetLoadResponse struct {
 
 func (x *GetLoadResponse) Reset() {
 	*x = GetLoadResponse{}
-	mi := &file_atoll_proto_msgTypes[38]
+	mi := &file_atoll_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2527,7 +3235,7 @@ func (x *GetLoadResponse) String() string {
 func (*GetLoadResponse) ProtoMessage() {}
 
 func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[38]
+	mi := &file_atoll_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2540,7 +3248,7 @@ func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadResponse.ProtoReflect.Descriptor instead.
 func (*GetLoadResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{38}
+	return file_atoll_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GetLoadResponse) GetTime() *timestamppb.Timestamp {
@@ -2574,13 +3282,15 @@ type MediumLoad struct {
 	WrittenBytes  uint64                 `protobuf:"varint,6,opt,name=written_bytes,json=writtenBytes,proto3" json:"written_bytes,omitempty"`
 	Flushes       uint64                 `protobuf:"varint,7,opt,name=flushes,proto3" json:"flushes,omitempty"`
 	Connections   int32                  `protobuf:"varint,8,opt,name=connections,proto3" json:"connections,omitempty"`
+	Work          int64                  `protobuf:"varint,9,opt,name=work,proto3" json:"work,omitempty"`             // about requests a second lately, large ones counting as several
+	Operations    []*OperationLoad       `protobuf:"bytes,10,rep,name=operations,proto3" json:"operations,omitempty"` // of a file system, on its files
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MediumLoad) Reset() {
 	*x = MediumLoad{}
-	mi := &file_atoll_proto_msgTypes[39]
+	mi := &file_atoll_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2592,7 +3302,7 @@ func (x *MediumLoad) String() string {
 func (*MediumLoad) ProtoMessage() {}
 
 func (x *MediumLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[39]
+	mi := &file_atoll_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2605,7 +3315,7 @@ func (x *MediumLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MediumLoad.ProtoReflect.Descriptor instead.
 func (*MediumLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{39}
+	return file_atoll_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *MediumLoad) GetName() string {
@@ -2664,6 +3374,80 @@ func (x *MediumLoad) GetConnections() int32 {
 	return 0
 }
 
+func (x *MediumLoad) GetWork() int64 {
+	if x != nil {
+		return x.Work
+	}
+	return 0
+}
+
+func (x *MediumLoad) GetOperations() []*OperationLoad {
+	if x != nil {
+		return x.Operations
+	}
+	return nil
+}
+
+type OperationLoad struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // lookup, getattr, read, …
+	Count         uint64                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	Took          *durationpb.Duration   `protobuf:"bytes,3,opt,name=took,proto3" json:"took,omitempty"` // all together
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OperationLoad) Reset() {
+	*x = OperationLoad{}
+	mi := &file_atoll_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OperationLoad) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OperationLoad) ProtoMessage() {}
+
+func (x *OperationLoad) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OperationLoad.ProtoReflect.Descriptor instead.
+func (*OperationLoad) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *OperationLoad) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *OperationLoad) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *OperationLoad) GetTook() *durationpb.Duration {
+	if x != nil {
+		return x.Took
+	}
+	return nil
+}
+
 type NodeLoad struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2680,7 +3464,7 @@ type NodeLoad struct {
 
 func (x *NodeLoad) Reset() {
 	*x = NodeLoad{}
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2692,7 +3476,7 @@ func (x *NodeLoad) String() string {
 func (*NodeLoad) ProtoMessage() {}
 
 func (x *NodeLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2705,7 +3489,7 @@ func (x *NodeLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
 func (*NodeLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{40}
+	return file_atoll_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *NodeLoad) GetId() uint32 {
@@ -2802,13 +3586,15 @@ type Volume struct {
 	CodedBytes       *int64                 `protobuf:"varint,30,opt,name=coded_bytes,json=codedBytes,proto3,oneof" json:"coded_bytes,omitempty"` // of log_bytes, in coded segments, without parity
 	RawBytes         *int64                 `protobuf:"varint,31,opt,name=raw_bytes,json=rawBytes,proto3,oneof" json:"raw_bytes,omitempty"`       // that its sealed segments take on all nodes together
 	Kind             string                 `protobuf:"bytes,32,opt,name=kind,proto3" json:"kind,omitempty"`                                      // volume, fs or db
+	QuotaBytes       int64                  `protobuf:"varint,33,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`       // what it may take, one copy, versions included; 0: no limit of its own
+	Server           string                 `protobuf:"bytes,34,opt,name=server,proto3" json:"server,omitempty"`                                  // its owner, the server that has it open: its host, or the address of its API if others are there, too
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2820,7 +3606,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2833,7 +3619,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{41}
+	return file_atoll_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Volume) GetId() string {
@@ -3060,6 +3846,20 @@ func (x *Volume) GetKind() string {
 	return ""
 }
 
+func (x *Volume) GetQuotaBytes() int64 {
+	if x != nil {
+		return x.QuotaBytes
+	}
+	return 0
+}
+
+func (x *Volume) GetServer() string {
+	if x != nil {
+		return x.Server
+	}
+	return ""
+}
+
 type CreateVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -3079,7 +3879,7 @@ type CreateVolumeRequest struct {
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3091,7 +3891,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3104,7 +3904,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{42}
+	return file_atoll_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *CreateVolumeRequest) GetName() string {
@@ -3194,7 +3994,7 @@ type SetRedundancyRequest struct {
 
 func (x *SetRedundancyRequest) Reset() {
 	*x = SetRedundancyRequest{}
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3206,7 +4006,7 @@ func (x *SetRedundancyRequest) String() string {
 func (*SetRedundancyRequest) ProtoMessage() {}
 
 func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3219,7 +4019,7 @@ func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRedundancyRequest.ProtoReflect.Descriptor instead.
 func (*SetRedundancyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{43}
+	return file_atoll_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SetRedundancyRequest) GetName() string {
@@ -3245,7 +4045,7 @@ type RecoverVolumeRequest struct {
 
 func (x *RecoverVolumeRequest) Reset() {
 	*x = RecoverVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3257,7 +4057,7 @@ func (x *RecoverVolumeRequest) String() string {
 func (*RecoverVolumeRequest) ProtoMessage() {}
 
 func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3270,7 +4070,7 @@ func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RecoverVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{44}
+	return file_atoll_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RecoverVolumeRequest) GetName() string {
@@ -3278,6 +4078,66 @@ func (x *RecoverVolumeRequest) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+type MoveVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`        // a server: its host, the address of its API or the id of its process
+	Force         bool                   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"` // also when it is mounted or used by something that does not follow
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveVolumeRequest) Reset() {
+	*x = MoveVolumeRequest{}
+	mi := &file_atoll_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveVolumeRequest) ProtoMessage() {}
+
+func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
+func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{59}
+}
+
+func (x *MoveVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *MoveVolumeRequest) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *MoveVolumeRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
 }
 
 type ListVolumesRequest struct {
@@ -3291,7 +4151,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3303,7 +4163,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3316,7 +4176,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{45}
+	return file_atoll_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListVolumesRequest) GetAfter() string {
@@ -3350,7 +4210,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3362,7 +4222,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3375,7 +4235,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{46}
+	return file_atoll_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -3402,7 +4262,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3414,7 +4274,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3427,7 +4287,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{47}
+	return file_atoll_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -3455,7 +4315,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3467,7 +4327,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3480,7 +4340,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{48}
+	return file_atoll_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -3515,7 +4375,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3527,7 +4387,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3540,7 +4400,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{49}
+	return file_atoll_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -3575,7 +4435,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3587,7 +4447,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3600,7 +4460,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{50}
+	return file_atoll_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -3635,7 +4495,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3647,7 +4507,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3660,7 +4520,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{51}
+	return file_atoll_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -3699,7 +4559,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3711,7 +4571,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3724,7 +4584,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{52}
+	return file_atoll_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -3802,7 +4662,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3814,7 +4674,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3827,7 +4687,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{53}
+	return file_atoll_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -3969,7 +4829,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3981,7 +4841,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3994,7 +4854,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{54}
+	return file_atoll_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -4041,7 +4901,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4053,7 +4913,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4066,7 +4926,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{55}
+	return file_atoll_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -4086,7 +4946,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4098,7 +4958,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4111,7 +4971,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{56}
+	return file_atoll_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -4136,7 +4996,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4148,7 +5008,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4161,7 +5021,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{57}
+	return file_atoll_proto_rawDescGZIP(), []int{72}
 }
 
 type SettleGroupRequest struct {
@@ -4174,7 +5034,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4186,7 +5046,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4199,7 +5059,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{58}
+	return file_atoll_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -4227,7 +5087,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4239,7 +5099,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4252,7 +5112,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{59}
+	return file_atoll_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -4288,7 +5148,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4300,7 +5160,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4313,7 +5173,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{60}
+	return file_atoll_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -4356,7 +5216,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4368,7 +5228,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4381,7 +5241,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{61}
+	return file_atoll_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -4423,7 +5283,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4435,7 +5295,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4448,7 +5308,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{62}
+	return file_atoll_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -4482,7 +5342,7 @@ type DeleteVersionResponse struct {
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4494,7 +5354,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4507,7 +5367,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{63}
+	return file_atoll_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -4533,7 +5393,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4545,7 +5405,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4558,7 +5418,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{64}
+	return file_atoll_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -4578,7 +5438,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4590,7 +5450,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4603,7 +5463,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{65}
+	return file_atoll_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -4630,7 +5490,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4642,7 +5502,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4655,7 +5515,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{66}
+	return file_atoll_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -4686,7 +5546,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4698,7 +5558,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4711,7 +5571,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{67}
+	return file_atoll_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -4765,7 +5625,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4777,7 +5637,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4790,7 +5650,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{68}
+	return file_atoll_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -4810,7 +5670,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4822,7 +5682,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4835,7 +5695,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{69}
+	return file_atoll_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -4861,7 +5721,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4873,7 +5733,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4886,7 +5746,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{70}
+	return file_atoll_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -4909,7 +5769,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4921,7 +5781,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4934,7 +5794,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{71}
+	return file_atoll_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Child) GetName() string {
@@ -4984,7 +5844,7 @@ type DiffRequest struct {
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4996,7 +5856,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5009,7 +5869,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{72}
+	return file_atoll_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -5050,7 +5910,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5062,7 +5922,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5075,7 +5935,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{73}
+	return file_atoll_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -5103,7 +5963,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5115,7 +5975,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5128,7 +5988,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{74}
+	return file_atoll_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -5162,7 +6022,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5174,7 +6034,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5187,7 +6047,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{75}
+	return file_atoll_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -5213,7 +6073,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5225,7 +6085,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5238,7 +6098,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{76}
+	return file_atoll_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -5260,7 +6120,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5272,7 +6132,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5285,7 +6145,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{77}
+	return file_atoll_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -5327,7 +6187,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5339,7 +6199,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5352,7 +6212,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{78}
+	return file_atoll_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -5390,7 +6250,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5402,7 +6262,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5415,7 +6275,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{79}
+	return file_atoll_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -5470,7 +6330,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5482,7 +6342,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5495,7 +6355,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{80}
+	return file_atoll_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -5520,7 +6380,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5532,7 +6392,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5545,7 +6405,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{81}
+	return file_atoll_proto_rawDescGZIP(), []int{96}
 }
 
 type KeepImportRequest struct {
@@ -5558,7 +6418,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5570,7 +6430,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5583,7 +6443,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{82}
+	return file_atoll_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -5608,7 +6468,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5620,7 +6480,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5633,7 +6493,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{83}
+	return file_atoll_proto_rawDescGZIP(), []int{98}
 }
 
 type Entry struct {
@@ -5654,7 +6514,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5666,7 +6526,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5679,7 +6539,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{84}
+	return file_atoll_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Entry) GetPath() string {
@@ -5763,7 +6623,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5775,7 +6635,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5788,7 +6648,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{85}
+	return file_atoll_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -5821,7 +6681,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5833,7 +6693,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5846,7 +6706,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{86}
+	return file_atoll_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -5864,7 +6724,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5876,7 +6736,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5889,7 +6749,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{87}
+	return file_atoll_proto_rawDescGZIP(), []int{102}
 }
 
 type ListDirectoryRequest struct {
@@ -5903,7 +6763,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5915,7 +6775,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5928,7 +6788,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{88}
+	return file_atoll_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -5962,7 +6822,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5974,7 +6834,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5987,7 +6847,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{89}
+	return file_atoll_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -6014,7 +6874,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6026,7 +6886,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6039,7 +6899,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{90}
+	return file_atoll_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -6068,7 +6928,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6080,7 +6940,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6093,7 +6953,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{91}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -6134,7 +6994,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6146,7 +7006,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6159,7 +7019,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{92}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -6186,7 +7046,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6198,7 +7058,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6211,7 +7071,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{93}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -6243,7 +7103,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6255,7 +7115,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6268,7 +7128,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{94}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -6324,7 +7184,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6336,7 +7196,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6349,7 +7209,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{95}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -6373,6 +7233,118 @@ func (x *Limit) GetBurstSeconds() int64 {
 	return 0
 }
 
+type SetQuotaRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	User          string                 `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`
+	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetQuotaRequest) Reset() {
+	*x = SetQuotaRequest{}
+	mi := &file_atoll_proto_msgTypes[111]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetQuotaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetQuotaRequest) ProtoMessage() {}
+
+func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[111]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
+func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{111}
+}
+
+func (x *SetQuotaRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetQuotaRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *SetQuotaRequest) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+type Quota struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Bytes         int64                  `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	UsedBytes     int64                  `protobuf:"varint,2,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Quota) Reset() {
+	*x = Quota{}
+	mi := &file_atoll_proto_msgTypes[112]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Quota) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Quota) ProtoMessage() {}
+
+func (x *Quota) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[112]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Quota.ProtoReflect.Descriptor instead.
+func (*Quota) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{112}
+}
+
+func (x *Quota) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Quota) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
 type SetLimitsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -6383,7 +7355,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6395,7 +7367,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6408,7 +7380,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{96}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -6444,7 +7416,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6456,7 +7428,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6469,7 +7441,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{97}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -6560,7 +7532,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6572,7 +7544,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6585,7 +7557,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{98}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -6619,7 +7591,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6631,7 +7603,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6644,7 +7616,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{99}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -6671,7 +7643,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6683,7 +7655,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6696,7 +7668,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{100}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -6725,7 +7697,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6737,7 +7709,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6750,7 +7722,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{101}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -6792,7 +7764,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6804,7 +7776,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6817,7 +7789,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{102}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -6851,7 +7823,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6863,7 +7835,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6876,7 +7848,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{103}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -6900,13 +7872,15 @@ type User struct {
 	Strict        bool                   `protobuf:"varint,3,opt,name=strict,proto3" json:"strict,omitempty"` // every call under this name must prove the password
 	Admin         bool                   `protobuf:"varint,4,opt,name=admin,proto3" json:"admin,omitempty"`
 	Created       *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=created,proto3" json:"created,omitempty"`
+	QuotaBytes    int64                  `protobuf:"varint,6,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"` // for all that the user owns; 0: none
+	UsedBytes     int64                  `protobuf:"varint,7,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`    // by that, one copy; told in lists and where there is a quota
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6918,7 +7892,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6931,7 +7905,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *User) GetName() string {
@@ -6969,6 +7943,20 @@ func (x *User) GetCreated() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *User) GetQuotaBytes() int64 {
+	if x != nil {
+		return x.QuotaBytes
+	}
+	return 0
+}
+
+func (x *User) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
 type CreateUserRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -6981,7 +7969,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6993,7 +7981,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7006,7 +7994,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -7045,7 +8033,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7057,7 +8045,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7070,7 +8058,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 type ListUsersResponse struct {
@@ -7082,7 +8070,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7094,7 +8082,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7107,7 +8095,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -7129,7 +8117,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7141,7 +8129,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7154,7 +8142,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -7195,7 +8183,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7207,7 +8195,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7220,7 +8208,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -7247,7 +8235,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7259,7 +8247,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7272,7 +8260,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -7301,7 +8289,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7313,7 +8301,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7326,7 +8314,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -7366,7 +8354,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7378,7 +8366,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7391,7 +8379,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -7409,7 +8397,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7421,7 +8409,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7434,7 +8422,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 type Task struct {
@@ -7456,7 +8444,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7468,7 +8456,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7481,7 +8469,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Task) GetId() string {
@@ -7570,7 +8558,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7582,7 +8570,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7595,7 +8583,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -7614,7 +8602,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7626,7 +8614,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7639,7 +8627,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -7658,7 +8646,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7670,7 +8658,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7683,7 +8671,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -7702,7 +8690,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7714,7 +8702,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7727,7 +8715,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -7744,15 +8732,16 @@ type MountRequest struct {
 	Dir      string                 `protobuf:"bytes,3,opt,name=dir,proto3" json:"dir,omitempty"`   // where, absolute
 	ReadOnly bool                   `protobuf:"varint,4,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	// What mount(8) calls the flags of a mount, with commas: nosuid, nodev, noexec,
-	// noatime, nodiratime, relatime.
+	// noatime, nodiratime, relatime, nosymfollow, sync.
 	Flags         string `protobuf:"bytes,5,opt,name=flags,proto3" json:"flags,omitempty"`
+	Remount       bool   `protobuf:"varint,6,opt,name=remount,proto3" json:"remount,omitempty"` // give the mount that is there these options
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7764,7 +8753,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7777,7 +8766,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *MountRequest) GetName() string {
@@ -7815,6 +8804,13 @@ func (x *MountRequest) GetFlags() string {
 	return ""
 }
 
+func (x *MountRequest) GetRemount() bool {
+	if x != nil {
+		return x.Remount
+	}
+	return false
+}
+
 type MountInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -7828,7 +8824,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7840,7 +8836,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7853,7 +8849,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *MountInfo) GetName() string {
@@ -7901,7 +8897,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7913,7 +8909,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7926,7 +8922,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -7951,7 +8947,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7963,7 +8959,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7976,7 +8972,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 type ListMountsRequest struct {
@@ -7987,7 +8983,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7999,7 +8995,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8012,7 +9008,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 type ListMountsResponse struct {
@@ -8024,7 +9020,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8036,7 +9032,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8049,7 +9045,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -8070,7 +9066,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8082,7 +9078,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8095,7 +9091,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -8128,7 +9124,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8140,7 +9136,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8153,7 +9149,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -8171,7 +9167,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8183,7 +9179,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8196,7 +9192,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 type AddNodeResponse struct {
@@ -8209,7 +9205,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8221,7 +9217,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8234,7 +9230,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -8259,7 +9255,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vErrorDetail\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\tR\x04hint\"\x12\n" +
-	"\x10GetStatusRequest\"\xcf\x05\n" +
+	"\x10GetStatusRequest\"\x90\x06\n" +
 	"\x11GetStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
@@ -8285,7 +9281,9 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06repair\x18\x13 \x01(\v2\x10.atoll.v1.RepairR\x06repair\x12%\n" +
 	"\x05scrub\x18\x14 \x01(\v2\x0f.atoll.v1.ScrubR\x05scrub\x12\x14\n" +
 	"\x05notes\x18\x15 \x03(\tR\x05notes\x12(\n" +
-	"\x04kept\x18\x12 \x03(\v2\x14.atoll.v1.KeptMediumR\x04kept\"\xa1\x01\n" +
+	"\x04kept\x18\x12 \x03(\v2\x14.atoll.v1.KeptMediumR\x04kept\x12!\n" +
+	"\ffile_systems\x18\x16 \x01(\x05R\vfileSystems\x12\x1c\n" +
+	"\tdatabases\x18\x17 \x01(\x05R\tdatabases\"\xa1\x01\n" +
 	"\x06Repair\x12\x14\n" +
 	"\x05moves\x18\x01 \x01(\x05R\x05moves\x12\x12\n" +
 	"\x04lost\x18\x02 \x01(\x05R\x04lost\x12\x14\n" +
@@ -8305,7 +9303,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x16\n" +
-	"\x06clones\x18\x04 \x03(\tR\x06clones\"\xfb\x01\n" +
+	"\x06clones\x18\x04 \x03(\tR\x06clones\"\xa5\x02\n" +
 	"\aProcess\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x10\n" +
@@ -8317,7 +9315,9 @@ const file_atoll_proto_rawDesc = "" +
 	"\aversion\x18\b \x01(\tR\aversion\x124\n" +
 	"\astarted\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x12\x1c\n" +
 	"\tanswering\x18\n" +
-	" \x01(\bR\tanswering\"\x12\n" +
+	" \x01(\bR\tanswering\x12\x14\n" +
+	"\x05media\x18\v \x01(\x05R\x05media\x12\x12\n" +
+	"\x04work\x18\f \x01(\x03R\x04work\"\x12\n" +
 	"\x10ListNodesRequest\"9\n" +
 	"\x11ListNodesResponse\x12$\n" +
 	"\x05nodes\x18\x01 \x03(\v2\x0e.atoll.v1.NodeR\x05nodes\"\x92\x06\n" +
@@ -8426,7 +9426,46 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05hosts\x18\x02 \x03(\tR\x05hosts\"L\n" +
 	"\x18RenewCertificateResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x0e\n" +
-	"\x02ca\x18\x02 \x01(\fR\x02ca\"\x16\n" +
+	"\x02ca\x18\x02 \x01(\fR\x02ca\"\x19\n" +
+	"\x17ListCertificatesRequest\"\x8c\x01\n" +
+	"\x18ListCertificatesResponse\x129\n" +
+	"\fcertificates\x18\x01 \x03(\v2\x15.atoll.v1.CertificateR\fcertificates\x125\n" +
+	"\vauthorities\x18\x02 \x03(\v2\x13.atoll.v1.AuthorityR\vauthorities\"\xd3\x01\n" +
+	"\tAuthority\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\tR\x04hash\x12 \n" +
+	"\vcertificate\x18\x02 \x01(\tR\vcertificate\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\tR\x05state\x124\n" +
+	"\aexpires\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12.\n" +
+	"\x04from\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\x12\x14\n" +
+	"\x05waits\x18\x06 \x03(\tR\x05waits\"b\n" +
+	"\x17ReplaceAuthorityRequest\x12/\n" +
+	"\x05after\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05after\x12\x16\n" +
+	"\x06leaked\x18\x02 \x01(\bR\x06leaked\"+\n" +
+	"\x15ShareAuthorityRequest\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\tR\x04hash\"?\n" +
+	"\x16ShareAuthorityResponse\x12\x0e\n" +
+	"\x02ca\x18\x01 \x01(\fR\x02ca\x12\x15\n" +
+	"\x06ca_key\x18\x02 \x01(\fR\x05caKey\"\xcf\x01\n" +
+	"\vCertificate\x12\x16\n" +
+	"\x06server\x18\x01 \x01(\tR\x06server\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user\x12\x12\n" +
+	"\x04host\x18\x03 \x01(\tR\x04host\x124\n" +
+	"\aexpires\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x124\n" +
+	"\arevoked\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\arevoked\x12\x14\n" +
+	"\x05valid\x18\x06 \x01(\bR\x05valid\"F\n" +
+	"\x18RevokeCertificateRequest\x12\x16\n" +
+	"\x06server\x18\x01 \x01(\tR\x06server\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\x13\n" +
+	"\x11ListTokensRequest\"=\n" +
+	"\x12ListTokensResponse\x12'\n" +
+	"\x06tokens\x18\x01 \x03(\v2\x0f.atoll.v1.TokenR\x06tokens\"\x83\x01\n" +
+	"\x05Token\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x124\n" +
+	"\acreated\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x124\n" +
+	"\aexpires\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\"$\n" +
+	"\x12RevokeTokenRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\x15\n" +
+	"\x13RevokeTokenResponse\"\x16\n" +
 	"\x14BackupClusterRequest\"+\n" +
 	"\x15BackupClusterResponse\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\"\xcb\x01\n" +
@@ -8450,7 +9489,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0fGetLoadResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12*\n" +
 	"\x05media\x18\x02 \x03(\v2\x14.atoll.v1.MediumLoadR\x05media\x12(\n" +
-	"\x05nodes\x18\x03 \x03(\v2\x12.atoll.v1.NodeLoadR\x05nodes\"\xe6\x01\n" +
+	"\x05nodes\x18\x03 \x03(\v2\x12.atoll.v1.NodeLoadR\x05nodes\"\xb3\x02\n" +
 	"\n" +
 	"MediumLoad\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
@@ -8461,7 +9500,16 @@ const file_atoll_proto_rawDesc = "" +
 	"read_bytes\x18\x05 \x01(\x04R\treadBytes\x12#\n" +
 	"\rwritten_bytes\x18\x06 \x01(\x04R\fwrittenBytes\x12\x18\n" +
 	"\aflushes\x18\a \x01(\x04R\aflushes\x12 \n" +
-	"\vconnections\x18\b \x01(\x05R\vconnections\"\x87\x02\n" +
+	"\vconnections\x18\b \x01(\x05R\vconnections\x12\x12\n" +
+	"\x04work\x18\t \x01(\x03R\x04work\x127\n" +
+	"\n" +
+	"operations\x18\n" +
+	" \x03(\v2\x17.atoll.v1.OperationLoadR\n" +
+	"operations\"h\n" +
+	"\rOperationLoad\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\x12-\n" +
+	"\x04took\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04took\"\x87\x02\n" +
 	"\bNodeLoad\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x1c\n" +
@@ -8473,7 +9521,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x03R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\x82\n" +
+	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xbb\n" +
 	"\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -8517,7 +9565,10 @@ const file_atoll_proto_rawDesc = "" +
 	"codedBytes\x88\x01\x01\x12 \n" +
 	"\traw_bytes\x18\x1f \x01(\x03H\n" +
 	"R\brawBytes\x88\x01\x01\x12\x12\n" +
-	"\x04kind\x18  \x01(\tR\x04kind\x1a=\n" +
+	"\x04kind\x18  \x01(\tR\x04kind\x12\x1f\n" +
+	"\vquota_bytes\x18! \x01(\x03R\n" +
+	"quotaBytes\x12\x16\n" +
+	"\x06server\x18\" \x01(\tR\x06server\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -8563,7 +9614,11 @@ const file_atoll_proto_rawDesc = "" +
 	"redundancy\x18\x02 \x01(\tR\n" +
 	"redundancy\"*\n" +
 	"\x14RecoverVolumeRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"T\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"M\n" +
+	"\x11MoveVolumeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to\x12\x14\n" +
+	"\x05force\x18\x03 \x01(\bR\x05force\"T\n" +
 	"\x12ListVolumesRequest\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\tR\x05after\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x05R\x05limit\x12\x12\n" +
@@ -8820,7 +9875,15 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05Limit\x12\x12\n" +
 	"\x04rate\x18\x01 \x01(\x03R\x04rate\x12\x14\n" +
 	"\x05burst\x18\x02 \x01(\x03R\x05burst\x12#\n" +
-	"\rburst_seconds\x18\x03 \x01(\x03R\fburstSeconds\"P\n" +
+	"\rburst_seconds\x18\x03 \x01(\x03R\fburstSeconds\"O\n" +
+	"\x0fSetQuotaRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04user\x18\x02 \x01(\tR\x04user\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"<\n" +
+	"\x05Quota\x12\x14\n" +
+	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x02 \x01(\x03R\tusedBytes\"P\n" +
 	"\x10SetLimitsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12(\n" +
 	"\x06limits\x18\x02 \x01(\v2\x10.atoll.v1.LimitsR\x06limits\"\xe1\x02\n" +
@@ -8861,13 +9924,17 @@ const file_atoll_proto_rawDesc = "" +
 	"\x03all\x18\x03 \x01(\bR\x03all\"D\n" +
 	"\x12PurgeTrashResponse\x12\x18\n" +
 	"\aremoved\x18\x01 \x01(\x05R\aremoved\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xa1\x01\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xe1\x01\n" +
 	"\x04User\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fhas_password\x18\x02 \x01(\bR\vhasPassword\x12\x16\n" +
 	"\x06strict\x18\x03 \x01(\bR\x06strict\x12\x14\n" +
 	"\x05admin\x18\x04 \x01(\bR\x05admin\x124\n" +
-	"\acreated\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\acreated\"q\n" +
+	"\acreated\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x12\x1f\n" +
+	"\vquota_bytes\x18\x06 \x01(\x03R\n" +
+	"quotaBytes\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\a \x01(\x03R\tusedBytes\"q\n" +
 	"\x11CreateUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bpassword\x18\x02 \x01(\tR\bpassword\x12\x16\n" +
@@ -8918,13 +9985,14 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0eGetTaskRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"#\n" +
 	"\x11CancelTaskRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"{\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\x95\x01\n" +
 	"\fMountRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x10\n" +
 	"\x03dir\x18\x03 \x01(\tR\x03dir\x12\x1b\n" +
 	"\tread_only\x18\x04 \x01(\bR\breadOnly\x12\x14\n" +
-	"\x05flags\x18\x05 \x01(\tR\x05flags\"x\n" +
+	"\x05flags\x18\x05 \x01(\tR\x05flags\x12\x18\n" +
+	"\aremount\x18\x06 \x01(\bR\aremount\"x\n" +
 	"\tMountInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x10\n" +
@@ -8956,7 +10024,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\tGetConfig\x12\x1a.atoll.v1.GetConfigRequest\x1a\x1b.atoll.v1.GetConfigResponse\x12A\n" +
 	"\bDiagnose\x12\x19.atoll.v1.DiagnoseRequest\x1a\x1a.atoll.v1.DiagnoseResponse\x12J\n" +
 	"\vCreateToken\x12\x1c.atoll.v1.CreateTokenRequest\x1a\x1d.atoll.v1.CreateTokenResponse\x125\n" +
-	"\x04Join\x12\x15.atoll.v1.JoinRequest\x1a\x16.atoll.v1.JoinResponse2\xd7\x05\n" +
+	"\x04Join\x12\x15.atoll.v1.JoinRequest\x1a\x16.atoll.v1.JoinResponse2\xc7\t\n" +
 	"\rMemberService\x12V\n" +
 	"\x0fListControllers\x12 .atoll.v1.ListControllersRequest\x1a!.atoll.v1.ListControllersResponse\x12R\n" +
 	"\rAddController\x12\x1e.atoll.v1.AddControllerRequest\x1a!.atoll.v1.ListControllersResponse\x12X\n" +
@@ -8964,11 +10032,18 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"TakeOffice\x12\x1b.atoll.v1.TakeOfficeRequest\x1a\x1c.atoll.v1.TakeOfficeResponse\x12J\n" +
 	"\vLeaveOffice\x12\x1c.atoll.v1.LeaveOfficeRequest\x1a\x1d.atoll.v1.LeaveOfficeResponse\x12Y\n" +
-	"\x10RenewCertificate\x12!.atoll.v1.RenewCertificateRequest\x1a\".atoll.v1.RenewCertificateResponse\x12R\n" +
+	"\x10RenewCertificate\x12!.atoll.v1.RenewCertificateRequest\x1a\".atoll.v1.RenewCertificateResponse\x12Y\n" +
+	"\x10ListCertificates\x12!.atoll.v1.ListCertificatesRequest\x1a\".atoll.v1.ListCertificatesResponse\x12N\n" +
+	"\x11RevokeCertificate\x12\".atoll.v1.RevokeCertificateRequest\x1a\x15.atoll.v1.Certificate\x12Y\n" +
+	"\x10ReplaceAuthority\x12!.atoll.v1.ReplaceAuthorityRequest\x1a\".atoll.v1.ListCertificatesResponse\x12S\n" +
+	"\x0eShareAuthority\x12\x1f.atoll.v1.ShareAuthorityRequest\x1a .atoll.v1.ShareAuthorityResponse\x12G\n" +
+	"\n" +
+	"ListTokens\x12\x1b.atoll.v1.ListTokensRequest\x1a\x1c.atoll.v1.ListTokensResponse\x12J\n" +
+	"\vRevokeToken\x12\x1c.atoll.v1.RevokeTokenRequest\x1a\x1d.atoll.v1.RevokeTokenResponse\x12R\n" +
 	"\rBackupCluster\x12\x1e.atoll.v1.BackupClusterRequest\x1a\x1f.atoll.v1.BackupClusterResponse0\x01\x12<\n" +
 	"\n" +
 	"ListEvents\x12\x1b.atoll.v1.ListEventsRequest\x1a\x0f.atoll.v1.Event0\x01\x12>\n" +
-	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xb9\x04\n" +
+	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xf6\x04\n" +
 	"\rVolumeService\x12?\n" +
 	"\fCreateVolume\x12\x1d.atoll.v1.CreateVolumeRequest\x1a\x10.atoll.v1.Volume\x12J\n" +
 	"\vListVolumes\x12\x1c.atoll.v1.ListVolumesRequest\x1a\x1d.atoll.v1.ListVolumesResponse\x129\n" +
@@ -8977,7 +10052,9 @@ const file_atoll_proto_rawDesc = "" +
 	"\fDeleteVolume\x12\x1d.atoll.v1.DeleteVolumeRequest\x1a\x1e.atoll.v1.DeleteVolumeResponse\x12J\n" +
 	"\vCheckVolume\x12\x1c.atoll.v1.CheckVolumeRequest\x1a\x1d.atoll.v1.CheckVolumeResponse\x12A\n" +
 	"\rSetRedundancy\x12\x1e.atoll.v1.SetRedundancyRequest\x1a\x10.atoll.v1.Volume\x12A\n" +
-	"\rRecoverVolume\x12\x1e.atoll.v1.RecoverVolumeRequest\x1a\x10.atoll.v1.Volume2\xe3\t\n" +
+	"\rRecoverVolume\x12\x1e.atoll.v1.RecoverVolumeRequest\x1a\x10.atoll.v1.Volume\x12;\n" +
+	"\n" +
+	"MoveVolume\x12\x1b.atoll.v1.MoveVolumeRequest\x1a\x10.atoll.v1.Volume2\xe3\t\n" +
 	"\x0eVersionService\x12P\n" +
 	"\rCreateVersion\x12\x1e.atoll.v1.CreateVersionRequest\x1a\x1f.atoll.v1.CreateVersionResponse\x12D\n" +
 	"\tHoldGroup\x12\x1a.atoll.v1.HoldGroupRequest\x1a\x1b.atoll.v1.HoldGroupResponse\x12L\n" +
@@ -8996,7 +10073,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\fCommitImport\x12\x1d.atoll.v1.CommitImportRequest\x1a\x11.atoll.v1.Version\x12J\n" +
 	"\vAbortImport\x12\x1c.atoll.v1.AbortImportRequest\x1a\x1d.atoll.v1.AbortImportResponse\x12G\n" +
 	"\n" +
-	"KeepImport\x12\x1b.atoll.v1.KeepImportRequest\x1a\x1c.atoll.v1.KeepImportResponse2\xa5\x04\n" +
+	"KeepImport\x12\x1b.atoll.v1.KeepImportRequest\x1a\x1c.atoll.v1.KeepImportResponse2\xdd\x04\n" +
 	"\x10NamespaceService\x12@\n" +
 	"\rMakeDirectory\x12\x1e.atoll.v1.MakeDirectoryRequest\x1a\x0f.atoll.v1.Entry\x12V\n" +
 	"\x0fRemoveDirectory\x12 .atoll.v1.RemoveDirectoryRequest\x1a!.atoll.v1.RemoveDirectoryResponse\x12P\n" +
@@ -9005,7 +10082,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06Rename\x12\x17.atoll.v1.RenameRequest\x1a\x0f.atoll.v1.Entry\x12<\n" +
 	"\vChangeOwner\x12\x1c.atoll.v1.ChangeOwnerRequest\x1a\x0f.atoll.v1.Entry\x12@\n" +
 	"\rSetProperties\x12\x1e.atoll.v1.SetPropertiesRequest\x1a\x0f.atoll.v1.Entry\x129\n" +
-	"\tSetLimits\x12\x1a.atoll.v1.SetLimitsRequest\x1a\x10.atoll.v1.Limits2\xa0\x02\n" +
+	"\tSetLimits\x12\x1a.atoll.v1.SetLimitsRequest\x1a\x10.atoll.v1.Limits\x126\n" +
+	"\bSetQuota\x12\x19.atoll.v1.SetQuotaRequest\x1a\x0f.atoll.v1.Quota2\xa0\x02\n" +
 	"\fTrashService\x12A\n" +
 	"\vMoveToTrash\x12\x1c.atoll.v1.MoveToTrashRequest\x1a\x14.atoll.v1.TrashEntry\x12D\n" +
 	"\tListTrash\x12\x1a.atoll.v1.ListTrashRequest\x1a\x1b.atoll.v1.ListTrashResponse\x12>\n" +
@@ -9048,7 +10126,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 137)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 154)
 var file_atoll_proto_goTypes = []any{
 	(*ErrorDetail)(nil),              // 0: atoll.v1.ErrorDetail
 	(*GetStatusRequest)(nil),         // 1: atoll.v1.GetStatusRequest
@@ -9083,323 +10161,368 @@ var file_atoll_proto_goTypes = []any{
 	(*LeaveOfficeResponse)(nil),      // 30: atoll.v1.LeaveOfficeResponse
 	(*RenewCertificateRequest)(nil),  // 31: atoll.v1.RenewCertificateRequest
 	(*RenewCertificateResponse)(nil), // 32: atoll.v1.RenewCertificateResponse
-	(*BackupClusterRequest)(nil),     // 33: atoll.v1.BackupClusterRequest
-	(*BackupClusterResponse)(nil),    // 34: atoll.v1.BackupClusterResponse
-	(*Event)(nil),                    // 35: atoll.v1.Event
-	(*ListEventsRequest)(nil),        // 36: atoll.v1.ListEventsRequest
-	(*GetLoadRequest)(nil),           // 37: atoll.v1.GetLoadRequest
-	(*GetLoadResponse)(nil),          // 38: atoll.v1.GetLoadResponse
-	(*MediumLoad)(nil),               // 39: atoll.v1.MediumLoad
-	(*NodeLoad)(nil),                 // 40: atoll.v1.NodeLoad
-	(*Volume)(nil),                   // 41: atoll.v1.Volume
-	(*CreateVolumeRequest)(nil),      // 42: atoll.v1.CreateVolumeRequest
-	(*SetRedundancyRequest)(nil),     // 43: atoll.v1.SetRedundancyRequest
-	(*RecoverVolumeRequest)(nil),     // 44: atoll.v1.RecoverVolumeRequest
-	(*ListVolumesRequest)(nil),       // 45: atoll.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),      // 46: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),         // 47: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),      // 48: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),      // 49: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),     // 50: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),       // 51: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),      // 52: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                  // 53: atoll.v1.Version
-	(*CreateVersionRequest)(nil),     // 54: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),    // 55: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),         // 56: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),        // 57: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),       // 58: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),      // 59: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),     // 60: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),     // 61: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),     // 62: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),    // 63: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),    // 64: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),    // 65: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),   // 66: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),      // 67: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),           // 68: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),      // 69: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),     // 70: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                    // 71: atoll.v1.Child
-	(*DiffRequest)(nil),              // 72: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),             // 73: atoll.v1.DiffResponse
-	(*Extent)(nil),                   // 74: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),       // 75: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),      // 76: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),       // 77: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),      // 78: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),      // 79: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),       // 80: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),      // 81: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),        // 82: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),       // 83: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                    // 84: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),     // 85: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),   // 86: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),  // 87: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),     // 88: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),    // 89: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),          // 90: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),            // 91: atoll.v1.RenameRequest
-	(*ChangeOwnerRequest)(nil),       // 92: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),     // 93: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                   // 94: atoll.v1.Limits
-	(*Limit)(nil),                    // 95: atoll.v1.Limit
-	(*SetLimitsRequest)(nil),         // 96: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),               // 97: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),       // 98: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),         // 99: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),        // 100: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),      // 101: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),        // 102: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),       // 103: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                     // 104: atoll.v1.User
-	(*CreateUserRequest)(nil),        // 105: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),         // 106: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),        // 107: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),        // 108: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),      // 109: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),       // 110: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),      // 111: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),        // 112: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),       // 113: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                     // 114: atoll.v1.Task
-	(*ListTasksRequest)(nil),         // 115: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),        // 116: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),           // 117: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),        // 118: atoll.v1.CancelTaskRequest
-	(*MountRequest)(nil),             // 119: atoll.v1.MountRequest
-	(*MountInfo)(nil),                // 120: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),           // 121: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),          // 122: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),        // 123: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),       // 124: atoll.v1.ListMountsResponse
-	(*InjectRequest)(nil),            // 125: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),           // 126: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),           // 127: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),          // 128: atoll.v1.AddNodeResponse
-	nil,                              // 129: atoll.v1.Volume.PropertiesEntry
-	nil,                              // 130: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                              // 131: atoll.v1.Version.PropertiesEntry
-	nil,                              // 132: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                              // 133: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                              // 134: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                              // 135: atoll.v1.Entry.PropertiesEntry
-	nil,                              // 136: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),    // 137: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 138: google.protobuf.Duration
+	(*ListCertificatesRequest)(nil),  // 33: atoll.v1.ListCertificatesRequest
+	(*ListCertificatesResponse)(nil), // 34: atoll.v1.ListCertificatesResponse
+	(*Authority)(nil),                // 35: atoll.v1.Authority
+	(*ReplaceAuthorityRequest)(nil),  // 36: atoll.v1.ReplaceAuthorityRequest
+	(*ShareAuthorityRequest)(nil),    // 37: atoll.v1.ShareAuthorityRequest
+	(*ShareAuthorityResponse)(nil),   // 38: atoll.v1.ShareAuthorityResponse
+	(*Certificate)(nil),              // 39: atoll.v1.Certificate
+	(*RevokeCertificateRequest)(nil), // 40: atoll.v1.RevokeCertificateRequest
+	(*ListTokensRequest)(nil),        // 41: atoll.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),       // 42: atoll.v1.ListTokensResponse
+	(*Token)(nil),                    // 43: atoll.v1.Token
+	(*RevokeTokenRequest)(nil),       // 44: atoll.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),      // 45: atoll.v1.RevokeTokenResponse
+	(*BackupClusterRequest)(nil),     // 46: atoll.v1.BackupClusterRequest
+	(*BackupClusterResponse)(nil),    // 47: atoll.v1.BackupClusterResponse
+	(*Event)(nil),                    // 48: atoll.v1.Event
+	(*ListEventsRequest)(nil),        // 49: atoll.v1.ListEventsRequest
+	(*GetLoadRequest)(nil),           // 50: atoll.v1.GetLoadRequest
+	(*GetLoadResponse)(nil),          // 51: atoll.v1.GetLoadResponse
+	(*MediumLoad)(nil),               // 52: atoll.v1.MediumLoad
+	(*OperationLoad)(nil),            // 53: atoll.v1.OperationLoad
+	(*NodeLoad)(nil),                 // 54: atoll.v1.NodeLoad
+	(*Volume)(nil),                   // 55: atoll.v1.Volume
+	(*CreateVolumeRequest)(nil),      // 56: atoll.v1.CreateVolumeRequest
+	(*SetRedundancyRequest)(nil),     // 57: atoll.v1.SetRedundancyRequest
+	(*RecoverVolumeRequest)(nil),     // 58: atoll.v1.RecoverVolumeRequest
+	(*MoveVolumeRequest)(nil),        // 59: atoll.v1.MoveVolumeRequest
+	(*ListVolumesRequest)(nil),       // 60: atoll.v1.ListVolumesRequest
+	(*ListVolumesResponse)(nil),      // 61: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),         // 62: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),      // 63: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),      // 64: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),     // 65: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),       // 66: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),      // 67: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                  // 68: atoll.v1.Version
+	(*CreateVersionRequest)(nil),     // 69: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),    // 70: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),         // 71: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),        // 72: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),       // 73: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),      // 74: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),     // 75: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),     // 76: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),     // 77: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),    // 78: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),    // 79: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),    // 80: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),   // 81: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),      // 82: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),           // 83: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),      // 84: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),     // 85: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                    // 86: atoll.v1.Child
+	(*DiffRequest)(nil),              // 87: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),             // 88: atoll.v1.DiffResponse
+	(*Extent)(nil),                   // 89: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),       // 90: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),      // 91: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),       // 92: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),      // 93: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),      // 94: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),       // 95: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),      // 96: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),        // 97: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),       // 98: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                    // 99: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),     // 100: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),   // 101: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),  // 102: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),     // 103: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),    // 104: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),          // 105: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),            // 106: atoll.v1.RenameRequest
+	(*ChangeOwnerRequest)(nil),       // 107: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),     // 108: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                   // 109: atoll.v1.Limits
+	(*Limit)(nil),                    // 110: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),          // 111: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                    // 112: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),         // 113: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),               // 114: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),       // 115: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),         // 116: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),        // 117: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),      // 118: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),        // 119: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),       // 120: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                     // 121: atoll.v1.User
+	(*CreateUserRequest)(nil),        // 122: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),         // 123: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),        // 124: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),        // 125: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),      // 126: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),       // 127: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),      // 128: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),        // 129: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),       // 130: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                     // 131: atoll.v1.Task
+	(*ListTasksRequest)(nil),         // 132: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),        // 133: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),           // 134: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),        // 135: atoll.v1.CancelTaskRequest
+	(*MountRequest)(nil),             // 136: atoll.v1.MountRequest
+	(*MountInfo)(nil),                // 137: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),           // 138: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),          // 139: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),        // 140: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),       // 141: atoll.v1.ListMountsResponse
+	(*InjectRequest)(nil),            // 142: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),           // 143: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),           // 144: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),          // 145: atoll.v1.AddNodeResponse
+	nil,                              // 146: atoll.v1.Volume.PropertiesEntry
+	nil,                              // 147: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                              // 148: atoll.v1.Version.PropertiesEntry
+	nil,                              // 149: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                              // 150: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                              // 151: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                              // 152: atoll.v1.Entry.PropertiesEntry
+	nil,                              // 153: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),    // 154: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 155: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	6,   // 0: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	137, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	154, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	3,   // 2: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	4,   // 3: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	5,   // 4: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
-	138, // 5: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	137, // 6: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	137, // 7: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	155, // 5: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	154, // 6: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	154, // 7: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	9,   // 8: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	138, // 9: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	137, // 10: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	155, // 9: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	154, // 10: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	14,  // 11: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
 	17,  // 12: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	138, // 13: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	137, // 14: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	155, // 13: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	154, // 14: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	24,  // 15: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
-	137, // 16: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	137, // 17: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	137, // 18: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
-	39,  // 19: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
-	40,  // 20: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
-	138, // 21: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	137, // 22: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	129, // 23: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	94,  // 24: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	137, // 25: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	130, // 26: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	94,  // 27: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	41,  // 28: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	137, // 29: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	137, // 30: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	131, // 31: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	132, // 32: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	53,  // 33: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	54,  // 34: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	53,  // 35: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	53,  // 36: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	53,  // 37: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	133, // 38: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	71,  // 39: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	74,  // 40: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	134, // 41: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	137, // 42: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	135, // 43: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	84,  // 44: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	136, // 45: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	95,  // 46: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	95,  // 47: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	95,  // 48: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	95,  // 49: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	95,  // 50: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	95,  // 51: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	94,  // 52: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	137, // 53: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	137, // 54: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	137, // 55: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	137, // 56: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	97,  // 57: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	137, // 58: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	137, // 59: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	104, // 60: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	138, // 61: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	137, // 62: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	137, // 63: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	137, // 64: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	114, // 65: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	120, // 66: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	138, // 67: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	1,   // 68: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	7,   // 69: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	10,  // 70: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	11,  // 71: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	12,  // 72: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	15,  // 73: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	18,  // 74: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	20,  // 75: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	22,  // 76: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	25,  // 77: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	26,  // 78: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	27,  // 79: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	29,  // 80: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	31,  // 81: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	33,  // 82: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	36,  // 83: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	37,  // 84: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	42,  // 85: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	45,  // 86: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	47,  // 87: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	48,  // 88: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	49,  // 89: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	51,  // 90: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	43,  // 91: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	44,  // 92: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	54,  // 93: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	56,  // 94: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	58,  // 95: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	59,  // 96: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	61,  // 97: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	62,  // 98: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	64,  // 99: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	65,  // 100: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	67,  // 101: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	68,  // 102: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	69,  // 103: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	72,  // 104: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	75,  // 105: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	77,  // 106: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	79,  // 107: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	80,  // 108: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	82,  // 109: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	85,  // 110: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	86,  // 111: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	88,  // 112: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	90,  // 113: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	91,  // 114: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	92,  // 115: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	93,  // 116: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	96,  // 117: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	98,  // 118: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	99,  // 119: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	101, // 120: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	102, // 121: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	105, // 122: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	106, // 123: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	108, // 124: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	112, // 125: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	109, // 126: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	110, // 127: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	115, // 128: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	117, // 129: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	118, // 130: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	119, // 131: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	121, // 132: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	123, // 133: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	125, // 134: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	127, // 135: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	2,   // 136: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	8,   // 137: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	9,   // 138: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	9,   // 139: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	13,  // 140: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	16,  // 141: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	19,  // 142: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	21,  // 143: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	23,  // 144: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	23,  // 145: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	23,  // 146: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	28,  // 147: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	30,  // 148: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	32,  // 149: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	34,  // 150: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	35,  // 151: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	38,  // 152: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	41,  // 153: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	46,  // 154: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	41,  // 155: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	41,  // 156: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	50,  // 157: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	52,  // 158: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	41,  // 159: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	41,  // 160: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	55,  // 161: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	57,  // 162: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	55,  // 163: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	60,  // 164: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	53,  // 165: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	63,  // 166: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	53,  // 167: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	66,  // 168: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	41,  // 169: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	114, // 170: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	70,  // 171: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	73,  // 172: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	76,  // 173: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	78,  // 174: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	53,  // 175: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	81,  // 176: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	83,  // 177: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	84,  // 178: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	87,  // 179: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	89,  // 180: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	84,  // 181: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	84,  // 182: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	84,  // 183: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	84,  // 184: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	94,  // 185: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	97,  // 186: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	100, // 187: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	84,  // 188: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	103, // 189: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	104, // 190: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	107, // 191: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	104, // 192: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	113, // 193: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	104, // 194: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	111, // 195: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	116, // 196: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	114, // 197: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	114, // 198: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	120, // 199: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	122, // 200: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	124, // 201: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	126, // 202: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	128, // 203: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	136, // [136:204] is the sub-list for method output_type
-	68,  // [68:136] is the sub-list for method input_type
-	68,  // [68:68] is the sub-list for extension type_name
-	68,  // [68:68] is the sub-list for extension extendee
-	0,   // [0:68] is the sub-list for field type_name
+	39,  // 16: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
+	35,  // 17: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
+	154, // 18: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	154, // 19: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	155, // 20: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	154, // 21: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	154, // 22: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	43,  // 23: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
+	154, // 24: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	154, // 25: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	154, // 26: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	154, // 27: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	154, // 28: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	52,  // 29: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
+	54,  // 30: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
+	53,  // 31: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
+	155, // 32: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	155, // 33: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	154, // 34: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	146, // 35: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	109, // 36: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	154, // 37: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	147, // 38: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	109, // 39: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	55,  // 40: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	154, // 41: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	154, // 42: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	148, // 43: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	149, // 44: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	68,  // 45: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	69,  // 46: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	68,  // 47: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	68,  // 48: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	68,  // 49: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	150, // 50: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	86,  // 51: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	89,  // 52: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	151, // 53: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	154, // 54: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	152, // 55: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	99,  // 56: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	153, // 57: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	110, // 58: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	110, // 59: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	110, // 60: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	110, // 61: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	110, // 62: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	110, // 63: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	109, // 64: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	154, // 65: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	154, // 66: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	154, // 67: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	154, // 68: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	114, // 69: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	154, // 70: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	154, // 71: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	121, // 72: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	155, // 73: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	154, // 74: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	154, // 75: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	154, // 76: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	131, // 77: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	137, // 78: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	155, // 79: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	1,   // 80: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	7,   // 81: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	10,  // 82: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	11,  // 83: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	12,  // 84: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	15,  // 85: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	18,  // 86: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	20,  // 87: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	22,  // 88: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	25,  // 89: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	26,  // 90: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	27,  // 91: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	29,  // 92: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	31,  // 93: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	33,  // 94: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	40,  // 95: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	36,  // 96: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	37,  // 97: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	41,  // 98: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	44,  // 99: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	46,  // 100: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	49,  // 101: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	50,  // 102: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	56,  // 103: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	60,  // 104: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	62,  // 105: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	63,  // 106: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	64,  // 107: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	66,  // 108: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	57,  // 109: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	58,  // 110: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	59,  // 111: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	69,  // 112: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	71,  // 113: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	73,  // 114: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	74,  // 115: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	76,  // 116: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	77,  // 117: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	79,  // 118: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	80,  // 119: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	82,  // 120: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	83,  // 121: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	84,  // 122: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	87,  // 123: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	90,  // 124: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	92,  // 125: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	94,  // 126: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	95,  // 127: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	97,  // 128: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	100, // 129: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	101, // 130: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	103, // 131: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	105, // 132: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	106, // 133: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	107, // 134: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	108, // 135: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	113, // 136: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	111, // 137: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	115, // 138: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	116, // 139: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	118, // 140: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	119, // 141: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	122, // 142: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	123, // 143: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	125, // 144: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	129, // 145: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	126, // 146: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	127, // 147: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	132, // 148: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	134, // 149: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	135, // 150: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	136, // 151: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	138, // 152: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	140, // 153: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	142, // 154: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	144, // 155: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	2,   // 156: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	8,   // 157: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	9,   // 158: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	9,   // 159: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	13,  // 160: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	16,  // 161: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	19,  // 162: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	21,  // 163: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	23,  // 164: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	23,  // 165: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	23,  // 166: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	28,  // 167: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	30,  // 168: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	32,  // 169: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	34,  // 170: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	39,  // 171: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	34,  // 172: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	38,  // 173: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	42,  // 174: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	45,  // 175: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	47,  // 176: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	48,  // 177: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	51,  // 178: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	55,  // 179: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	61,  // 180: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	55,  // 181: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	55,  // 182: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	65,  // 183: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	67,  // 184: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	55,  // 185: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	55,  // 186: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	55,  // 187: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	70,  // 188: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	72,  // 189: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	70,  // 190: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	75,  // 191: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	68,  // 192: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	78,  // 193: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	68,  // 194: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	81,  // 195: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	55,  // 196: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	131, // 197: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	85,  // 198: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	88,  // 199: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	91,  // 200: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	93,  // 201: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	68,  // 202: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	96,  // 203: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	98,  // 204: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	99,  // 205: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	102, // 206: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	104, // 207: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	99,  // 208: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	99,  // 209: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	99,  // 210: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	99,  // 211: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	109, // 212: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	112, // 213: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	114, // 214: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	117, // 215: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	99,  // 216: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	120, // 217: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	121, // 218: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	124, // 219: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	121, // 220: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	130, // 221: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	121, // 222: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	128, // 223: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	133, // 224: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	131, // 225: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	131, // 226: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	137, // 227: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	139, // 228: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	141, // 229: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	143, // 230: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	145, // 231: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	156, // [156:232] is the sub-list for method output_type
+	80,  // [80:156] is the sub-list for method input_type
+	80,  // [80:80] is the sub-list for extension type_name
+	80,  // [80:80] is the sub-list for extension extendee
+	0,   // [0:80] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -9407,16 +10530,16 @@ func file_atoll_proto_init() {
 	if File_atoll_proto != nil {
 		return
 	}
-	file_atoll_proto_msgTypes[41].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[61].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[108].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[55].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[76].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[125].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   137,
+			NumMessages:   154,
 			NumExtensions: 0,
 			NumServices:   10,
 		},

@@ -7,6 +7,7 @@
 // by a notice. Files are opened and closed without a request: an inode that loses
 // its last name stays until the kernel forgets it.
 //
-// Rights are checked by the kernel (default_permissions), ACLs included. Locks are
-// the kernel's own, for all programs on one mount.
+// Rights are checked by the kernel (default_permissions), ACLs included. Locks of
+// programs on the owner's machine are its kernel's own; those of others are taken there
+// for them, so that all hold against one another.
 package fuse

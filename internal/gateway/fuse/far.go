@@ -10,9 +10,11 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -140,6 +142,7 @@ func Relay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	m := &Mount{dir: dir, log: o.Log.With("mount", dir), done: make(chan struct{}), lost: make(chan struct{})}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	r := relay{m: m, dev: dev, conn: conn}
+	r.locks.nodes = map[uint64]bool{}
 	var users sync.WaitGroup // of the device
 	for range farReaders {
 		users.Go(r.ask)
@@ -151,8 +154,30 @@ func Relay(conn net.Conn, dir string, o Options) (*Mount, error) {
 			m.log.Warn("device not closed", "err", err)
 		}
 	})
+	asked := make(chan struct{})
+	m.wg.Go(func() {
+		askOnce(dir)
+		close(asked)
+	})
+	select {
+	case <-asked:
+	case <-time.After(farStall): // the connection is lost, which others find out
+	}
 	m.tune()
 	return m, nil
+}
+
+// askOnce has the kernel hear that there is nothing to poll here, after which it does not
+// ask again. Else the first program of this process that uses Go's poller would ask, and
+// hold that up meanwhile, which the relay needs. The name is one that the other end's
+// library knows.
+func askOnce(dir string) {
+	fd, err := unix.Open(dir+"/.go-fuse-epoll-hack", unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return
+	}
+	_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
+	_ = unix.Close(fd)
 }
 
 // Lost is closed when a mount has lost the server of its file system: end it and mount
@@ -166,6 +191,12 @@ type relay struct {
 	conn net.Conn
 	mu   sync.Mutex // held while a message is sent
 	once sync.Once
+
+	locks struct { // files that were locked from here
+		sync.Mutex
+		nodes map[uint64]bool
+		files uint64 // opened so far
+	}
 }
 
 // ask sends the kernel's requests.
@@ -174,8 +205,7 @@ func (r *relay) ask() {
 	for {
 		n, err := unix.Read(r.dev, buf)
 		switch {
-		case err == nil && binary.NativeEndian.Uint32(buf[4:]) == opPoll:
-			r.refuse(buf[:n])
+		case err == nil && r.here(buf[:n]):
 		case err == nil:
 			r.mu.Lock()
 			err = send(r.conn, buf[:n])
@@ -195,26 +225,94 @@ func (r *relay) ask() {
 	}
 }
 
-// opPoll asks whether a file can be read or written, which regular ones always can. A
-// program of this process that asks holds what the connection needs to go on, so the
-// answer is given here. The kernel does not ask again.
-const opPoll = 40
+// Requests that the relay knows.
+const (
+	opForget      = 2
+	opOpen        = 14
+	opRelease     = 18
+	opFlush       = 25
+	opSetLock     = 32
+	opWaitLock    = 33
+	opPoll        = 40
+	opForgetMany  = 42
+	requestHeader = 40
+)
 
-// refuse answers a request with ENOSYS.
-func (r *relay) refuse(request []byte) {
-	var out [16]byte // length, error, number of the request
-	binary.NativeEndian.PutUint32(out[:], uint32(len(out)))
-	errno := int32(unix.ENOSYS)
-	binary.NativeEndian.PutUint32(out[4:], uint32(-errno))
+// here answers a request that needs nobody else, and tells whether it was one.
+//
+// A poll asks whether a file can be read or written, which regular ones always can. A
+// program of this process that asks holds what the connection needs to go on. The kernel
+// does not ask again when it hears ENOSYS. Of files that are opened and closed the owner
+// need not know, unless they were locked: then a close gives the locks back.
+func (r *relay) here(p []byte) bool {
+	node := binary.NativeEndian.Uint64(p[16:])
+	r.locks.Lock()
+	defer r.locks.Unlock()
+	switch op := binary.NativeEndian.Uint32(p[4:]); op {
+	case opPoll:
+		r.reply(p, unix.ENOSYS, nil)
+		return true
+	case opOpen:
+		var out [16]byte // number, flags
+		r.locks.files++
+		binary.NativeEndian.PutUint64(out[:], r.locks.files)
+		binary.NativeEndian.PutUint32(out[8:], gofuse.FOPEN_KEEP_CACHE)
+		r.reply(p, 0, out[:])
+		return true
+	case opRelease, opFlush:
+		if r.locks.nodes[node] {
+			return false
+		}
+		r.reply(p, 0, nil)
+		return true
+	case opSetLock, opWaitLock:
+		r.locks.nodes[node] = true
+	case opForget:
+		delete(r.locks.nodes, node)
+	case opForgetMany:
+		for q := p[requestHeader+8:]; len(q) >= 16; q = q[16:] {
+			delete(r.locks.nodes, binary.NativeEndian.Uint64(q))
+		}
+	}
+	return false
+}
+
+// reply answers a request.
+func (r *relay) reply(request []byte, errno unix.Errno, body []byte) {
+	out := make([]byte, 16, 32) // length, error, number of the request
+	binary.NativeEndian.PutUint32(out, uint32(len(out)+len(body)))
+	binary.NativeEndian.PutUint32(out[4:], uint32(-int32(errno)))
 	copy(out[8:], request[8:16])
-	if _, err := unix.Write(r.dev, out[:]); err != nil {
-		r.m.log.Debug("request not refused", "err", err)
+	if _, err := unix.Write(r.dev, append(out, body...)); err != nil {
+		r.m.log.Debug("request not answered", "err", err)
 	}
 }
 
-// answer gives the kernel what comes back.
+// farNews is how much news of changes may wait for the kernel.
+const farNews = 1024
+
+// answer gives the kernel what comes back. News of changes have a goroutine of their own:
+// they wait for pages that are being read, and so for answers that come behind them. When
+// there is too much of it some is left out, since the kernel asks before it believes what
+// it has.
 func (r *relay) answer() {
+	news := make(chan []byte, farNews)
+	var told sync.WaitGroup
+	defer told.Wait()
+	defer close(news)
+	told.Go(func() {
+		for p := range news {
+			_, _ = unix.Write(r.dev, p) // as below
+		}
+	})
 	err := pass(r.conn, func(p []byte) error {
+		if binary.NativeEndian.Uint64(p[8:]) == 0 { // it answers no request
+			select {
+			case news <- slices.Clone(p):
+			default:
+			}
+			return nil
+		}
 		// The kernel refuses answers to requests that were interrupted, and news of what it
 		// does not know: neither matters.
 		_, err := unix.Write(r.dev, p)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/posixtest"
+	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
@@ -70,6 +71,53 @@ func TestFarMount(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// A machine that is told of a change while it reads what changed hears the answer, too.
+func TestFarReadWhileWritten(t *testing.T) {
+	f, near := mounted(t)
+	m := far(t, f)
+	const size = 256 << 10
+	one, two := filepath.Join(near.Dir(), "x"), filepath.Join(m.Dir(), "x")
+	no(t, os.WriteFile(one, make([]byte, size), 0o644))
+	to, err := os.OpenFile(one, os.O_WRONLY, 0)
+	no(t, err)
+	from, err := os.Open(two)
+	no(t, err)
+	done := make(chan error, 2)
+	const rounds = 500
+	go func() {
+		buf := make([]byte, size)
+		for range rounds {
+			if _, err := to.WriteAt(buf, 0); err != nil {
+				done <- err
+				return
+			}
+		}
+		done <- to.Close()
+	}()
+	go func() {
+		buf := make([]byte, size)
+		for range rounds {
+			if _, err := from.ReadAt(buf, 0); err != nil {
+				done <- err
+				return
+			}
+			if err := unix.Fadvise(int(from.Fd()), 0, 0, unix.FADV_DONTNEED); err != nil {
+				done <- err
+				return
+			}
+		}
+		done <- from.Close()
+	}()
+	for range 2 {
+		select {
+		case err := <-done:
+			no(t, err)
+		case <-time.After(time.Minute):
+			t.Fatal("the machines wait for each other")
+		}
+	}
 }
 
 func eventually(t *testing.T, fn func() error) {

@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"log"
 	"log/slog"
+	"maps"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -49,7 +52,8 @@ type Mount struct {
 	raw    *raw
 	server *gofuse.Server
 	dir    string
-	minor  int // of the device number, which names the connection
+	minor  int     // of the device number, which names the connection
+	mirror *mirror // nil for one of another machine
 	log    *slog.Logger
 	wg     sync.WaitGroup
 	done   chan struct{}
@@ -72,23 +76,27 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 	}
 	m := &Mount{dir: dir, log: o.Log.With("mount", dir), done: make(chan struct{})}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
-	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), root: o.Root, valid: validity, changes: make(chan fs.Change, 4096), ended: m.ctx.Done()}
-	if o.far {
+	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), root: o.Root, valid: validity, changes: make(chan fs.Change, 4096), ended: m.ctx.Done(), life: m.ctx}
+	client := fs.ClientOptions{Hold: true, Notify: r.notify, KeepAtime: o.Flags&syscall.MS_NOATIME != 0}
+	if r.far = o.far; r.far {
 		r.valid = 0
+	} else {
+		m.mirror = newMirror(dir)
+		client.Lock, client.Demoted = m.mirror.lock, r.demoted
 	}
 	m.raw = r
 	if o.Versions != nil {
 		r.past = newPast(*o.Versions)
 	}
 	r.renew(m.ctx, o.Timeout)
-	r.c = f.Attach(fs.ClientOptions{Hold: true, Notify: r.notify})
+	r.c = f.Attach(client)
 	server, err := gofuse.NewServer(r, dir, mountOptions(o))
 	if err != nil {
 		r.c.Close()
 		m.cancel()
 		return nil, fmt.Errorf("mount %s: %v: %w", dir, err, atoll.ErrUnsupported)
 	}
-	m.server = server
+	m.server, r.server = server, server
 	m.wg.Go(func() {
 		server.Serve()
 		m.cancel()
@@ -118,6 +126,12 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 		return nil, errors.Join(fmt.Errorf("mount %s: %v: %w", dir, err, atoll.ErrUnavailable), m.Unmount(true))
 	}
 	m.tune()
+	if m.mirror != nil {
+		m.mirror.open(true)
+		if err := r.c.Relock(); err != nil {
+			return nil, errors.Join(fmt.Errorf("mount %s: take over locks: %w", dir, err), m.Abort())
+		}
+	}
 	return m, nil
 }
 
@@ -135,13 +149,15 @@ func mountOptions(o Options) *gofuse.MountOptions {
 		EnableSymlinkCaching:     true,
 		EnableAcl:                true,
 		ExtraCapabilities: gofuse.CAP_HANDLE_KILLPRIV_V2 | gofuse.CAP_DONT_MASK | gofuse.CAP_ASYNC_DIO |
-			gofuse.CAP_READDIRPLUS_AUTO | gofuse.CAP_NO_OPENDIR_SUPPORT,
+			gofuse.CAP_NO_OPENDIR_SUPPORT | gofuse.CAP_EXPORT_SUPPORT | gofuse.CAP_SETXATTR_EXT,
 		Logger: log.New(io.Discard, "", 0),
 	}
 	if o.far {
 		// Other machines change files, too: the kernel asks before it believes what it
 		// has. What one message holds is bounded by the socket that they go through.
 		mo.MaxWrite, mo.MaxReadAhead, mo.ExplicitDataCacheControl = farWrite, farWrite, false
+		mo.DisabledCapabilities = gofuse.CAP_READDIRPLUS // it would not believe the attributes
+		mo.EnableLocks = true
 		return mo
 	}
 	if os.Getuid() == 0 {
@@ -172,39 +188,120 @@ func (m *Mount) tune() {
 
 // place is a mount as the kernel lists it.
 type place struct {
-	minor  int // of its device number
-	source string
+	minor             int // of its device number
+	dir, kind, source string
+	words             string // its options
 }
 
 // find looks for the topmost mount of a file system of Atoll on a directory, which it
 // does not touch: nobody may be there to answer. nil: there is none.
 func find(dir string) (at *place) {
-	text, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
+	for p := range places() {
+		if p.dir == dir {
+			at = &p
+		}
+	}
+	if at != nil && at.kind != kernelType {
 		return nil
 	}
-	for line := range strings.Lines(string(text)) {
-		front, back, _ := strings.Cut(line, " - ")
-		p, q := strings.Fields(front), strings.Fields(back)
-		if len(p) < 5 || len(q) < 2 || p[4] != escape(dir) {
-			continue
+	return at
+}
+
+// places yields all mounts, later ones on top of earlier ones.
+func places() iter.Seq[place] {
+	return func(yield func(place) bool) {
+		text, err := os.ReadFile("/proc/self/mountinfo")
+		if err != nil {
+			return
 		}
-		at = nil
-		if _, minor, _ := strings.Cut(p[2], ":"); q[0] == kernelType {
-			if n, err := strconv.Atoi(minor); err == nil {
-				at = &place{n, q[1]}
+		for line := range strings.Lines(string(text)) {
+			front, back, _ := strings.Cut(line, " - ")
+			p, q := strings.Fields(front), strings.Fields(back)
+			if len(p) < 6 || len(q) < 3 {
+				continue
+			}
+			_, minor, _ := strings.Cut(p[2], ":")
+			n, err := strconv.Atoi(minor)
+			if err == nil && !yield(place{n, plain(p[4]), q[0], plain(q[1]), p[5] + "," + q[2]}) {
+				return
 			}
 		}
 	}
-	return at
+}
+
+// Mounted yields the directories of this machine where file systems of Atoll are mounted,
+// and their names.
+func Mounted() iter.Seq2[string, string] {
+	return func(yield func(dir, name string) bool) {
+		for p := range places() {
+			if p.kind == kernelType && !yield(p.dir, p.source) {
+				return
+			}
+		}
+	}
 }
 
 // kernelType is what the kernel calls file systems of Atoll.
 const kernelType = "fuse.atoll"
 
-// escape writes a path as the kernel does in its list of mounts.
-func escape(path string) string {
-	return strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`).Replace(path)
+// plain turns a path back that the kernel wrote in its list of mounts.
+func plain(path string) string {
+	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(path)
+}
+
+// flags are what a mount can be told in mount(8)'s words.
+var flags = map[string]uintptr{
+	"nosuid": unix.MS_NOSUID, "nodev": unix.MS_NODEV, "noexec": unix.MS_NOEXEC, "nosymfollow": unix.MS_NOSYMFOLLOW,
+	"noatime": unix.MS_NOATIME, "nodiratime": unix.MS_NODIRATIME, "relatime": unix.MS_RELATIME, "sync": unix.MS_SYNCHRONOUS,
+}
+
+// ParseFlags turns words of mount(8), with commas between them, into flags of mount(2).
+func ParseFlags(words string) (all uintptr, err error) {
+	for word := range strings.SplitSeq(words, ",") {
+		if word != "" && flags[word] == 0 {
+			return 0, fmt.Errorf("option %q is not known; want %s: %w", word, strings.Join(slices.Sorted(maps.Keys(flags)), ", "), atoll.ErrInvalid)
+		}
+		all |= flags[word]
+	}
+	return all, nil
+}
+
+// Flags returns with what flags a file system of Atoll is mounted on a directory.
+func Flags(dir string) (flags uintptr, readOnly bool) {
+	at := find(dir)
+	if at == nil {
+		return 0, false
+	}
+	for word := range strings.SplitSeq(at.words, ",") {
+		flag, _ := ParseFlags(word)
+		flags |= flag
+		readOnly = readOnly || word == "ro"
+	}
+	return flags, readOnly
+}
+
+// Remount gives what is mounted on a directory other flags.
+func Remount(dir string, flags uintptr, readOnly bool) error {
+	if readOnly {
+		flags |= unix.MS_RDONLY
+	}
+	err := unix.Mount("none", dir, "", unix.MS_REMOUNT|flags, "")
+	switch {
+	case errors.Is(err, unix.EBUSY):
+		return fmt.Errorf("remount %s to read only: files are open to write: %w", dir, atoll.ErrBusy)
+	case err != nil:
+		return fmt.Errorf("remount %s: %w", dir, err)
+	}
+	return nil
+}
+
+// Remount gives the mount other flags.
+func (m *Mount) Remount(flags uintptr, readOnly bool) error {
+	err := Remount(m.dir, flags, readOnly)
+	if err == nil && m.raw != nil {
+		m.raw.c.KeepAtime(flags&unix.MS_NOATIME != 0)
+	}
+	return err
 }
 
 // Dir returns where it is mounted.
@@ -220,6 +317,9 @@ func (m *Mount) Unmount(force bool) error {
 	if force {
 		flags = unix.MNT_DETACH
 	}
+	if m.mirror != nil { // its own files are no reason to stay
+		m.mirror.open(false)
+	}
 	var err error
 	if os.Getuid() == 0 {
 		err = unix.Unmount(m.dir, flags)
@@ -228,7 +328,13 @@ func (m *Mount) Unmount(force bool) error {
 	}
 	switch {
 	case errors.Is(err, unix.EBUSY):
-		return fmt.Errorf("unmount %s: files are in use: %w", m.dir, atoll.ErrBusy)
+		if m.mirror != nil {
+			m.mirror.open(true)
+			err = m.raw.c.Relock()
+		} else {
+			err = nil
+		}
+		return errors.Join(fmt.Errorf("unmount %s: files are in use: %w", m.dir, atoll.ErrBusy), err)
 	case err != nil && !errors.Is(err, unix.EINVAL): // not mounted: someone else was quicker
 		return fmt.Errorf("unmount %s: %w", m.dir, err)
 	}
@@ -271,6 +377,15 @@ const control = "/sys/fs/fuse/connections"
 // cut has the kernel end the connection.
 func (m *Mount) cut() error { return cut(m.dir, m.minor) }
 
+// Cut ends the mount but leaves it in the tree: programs get errors there, until Clear.
+func (m *Mount) Cut() error {
+	err := m.cut()
+	if err == nil {
+		m.wg.Wait()
+	}
+	return err
+}
+
 func cut(dir string, minor int) error {
 	file := fmt.Sprintf("%s/%d/abort", control, minor)
 	if _, err := os.Stat(file); err != nil {
@@ -299,6 +414,17 @@ func Clear(dir string) error {
 	return nil
 }
 
+// Leave ends a mount of another process, which notices, if nobody uses it.
+func Leave(dir string) error {
+	err := unix.Unmount(dir, 0)
+	if errors.Is(err, unix.EBUSY) {
+		return fmt.Errorf("unmount %s: files are in use: %w", dir, atoll.ErrBusy)
+	} else if err != nil {
+		return fmt.Errorf("unmount %s: %w", dir, err)
+	}
+	return nil
+}
+
 // Found tells which file system of Atoll is mounted on a directory, empty for none, and
 // whether anybody who serves it answers within the time.
 func Found(dir string, within time.Duration) (name string, served bool) {
@@ -323,12 +449,16 @@ func Found(dir string, within time.Duration) (name string, served bool) {
 // root of the mount, which the kernel calls 1.
 type raw struct {
 	gofuse.RawFileSystem
+	server  *gofuse.Server // nil before it serves
 	c       *fs.Client
 	root    uint64
 	valid   uint64 // seconds that the kernel may believe what it is told
 	now     atomic.Pointer[context.Context]
 	changes chan fs.Change
 	ended   <-chan struct{} // closed when the mount ends
+	far     bool            // the kernel is another machine's
+	life    context.Context // of the mount
+	files   atomic.Uint64   // opened so far
 
 	past  *past  // nil if there is no directory of versions
 	base  uint64 // of node ids, for a version; so are the next
@@ -356,6 +486,18 @@ func (r *raw) node(id uint64) uint64 {
 	return id
 }
 
+// kernelID is what the kernel calls an inode of the present.
+func (r *raw) kernelID(ino uint64) uint64 {
+	if ino == r.root {
+		return gofuse.FUSE_ROOT_ID
+	}
+	return ino
+}
+
+// demoted has the kernel ask for a mode again. News of attributes wait for nothing, so
+// they may be told from the request.
+func (r *raw) demoted(ino uint64) { r.server.InodeNotify(r.kernelID(ino), -1, 0) }
+
 // notify queues what others changed: told from their request, the kernel could
 // wait for a lock that another request holds which waits for us.
 func (r *raw) notify(ch fs.Change) {
@@ -367,12 +509,6 @@ func (r *raw) notify(ch fs.Change) {
 
 // tell passes changes on to the kernel.
 func (r *raw) tell(ctx context.Context, s *gofuse.Server) {
-	id := func(ino uint64) uint64 {
-		if ino == r.root {
-			return gofuse.FUSE_ROOT_ID
-		}
-		return ino
-	}
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
@@ -385,17 +521,17 @@ func (r *raw) tell(ctx context.Context, s *gofuse.Server) {
 			}
 		case ch := <-r.changes:
 			if ch.Parent != 0 {
-				s.EntryNotify(id(ch.Parent), ch.Name)
+				s.EntryNotify(r.kernelID(ch.Parent), ch.Name)
 			}
 			if ch.Ino != 0 {
 				off, n := int64(-1), int64(0) // attributes only
 				if ch.Data {
 					off, n = ch.Off, ch.Len
 				}
-				s.InodeNotify(id(ch.Ino), off, n)
+				s.InodeNotify(r.kernelID(ch.Ino), off, n)
 			}
 			if ch.Gone != 0 {
-				s.InodeNotify(id(ch.Gone), -1, 0)
+				s.InodeNotify(r.kernelID(ch.Gone), -1, 0)
 			}
 		}
 	}

@@ -163,14 +163,14 @@ func (r *raw) Symlink(_ <-chan struct{}, h *gofuse.InHeader, target, name string
 
 // Create answers CREATE. There are no handles: see Open.
 func (r *raw) Create(_ <-chan struct{}, in *gofuse.CreateIn, name string, out *gofuse.CreateOut) gofuse.Status {
-	out.OpenFlags = gofuse.FOPEN_KEEP_CACHE | gofuse.FOPEN_NOFLUSH
+	out.OpenFlags, out.Fh = r.opened()
 	return r.make(&in.InHeader, name, fs.Make{Mode: in.Mode&0o7777 | syscall.S_IFREG, Umask: in.Umask}, &out.EntryOut)
 }
 
 // Tmpfile answers TMPFILE.
 func (r *raw) Tmpfile(_ <-chan struct{}, in *gofuse.CreateIn, out *gofuse.CreateOut) gofuse.Status {
 	r = r.of(&in.NodeId)
-	out.OpenFlags = gofuse.FOPEN_KEEP_CACHE | gofuse.FOPEN_NOFLUSH
+	out.OpenFlags, out.Fh = r.opened()
 	a, err := r.c.Temp(r.node(in.NodeId), fs.Make{Mode: in.Mode & 0o7777, Umask: in.Umask, UID: in.Uid, GID: in.Gid})
 	if err != nil {
 		return status(err)
@@ -221,9 +221,26 @@ func (r *raw) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newName st
 	return status(r.c.Rename(r.node(in.NodeId), oldName, r.node(in.Newdir), newName, in.Flags))
 }
 
+// ownerFile marks the numbers of files that were not opened by the relay.
+const ownerFile = 1 << 63
+
+// opened returns the flags of an open file, and a number if its end matters: to locks. All
+// else a close leaves as it is.
+func (r *raw) opened() (flags uint32, file uint64) {
+	if r.far {
+		return gofuse.FOPEN_KEEP_CACHE, ownerFile | r.files.Add(1)
+	}
+	return gofuse.FOPEN_KEEP_CACHE | gofuse.FOPEN_NOFLUSH, 0
+}
+
 // Open has the kernel open files by itself from now on: an inode without a name is
-// kept until the kernel forgets it, which is after the last close.
-func (r *raw) Open(<-chan struct{}, *gofuse.OpenIn, *gofuse.OpenOut) gofuse.Status {
+// kept until the kernel forgets it, which is after the last close. A far one is to tell of
+// that, for it ends locks.
+func (r *raw) Open(_ <-chan struct{}, _ *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
+	if r.far {
+		out.OpenFlags, out.Fh = r.opened()
+		return gofuse.OK
+	}
 	return gofuse.ENOSYS
 }
 
@@ -232,13 +249,23 @@ func (r *raw) OpenDir(<-chan struct{}, *gofuse.OpenIn, *gofuse.OpenOut) gofuse.S
 	return gofuse.ENOSYS
 }
 
-// Flush has the kernel stop asking: a close changes nothing.
-func (r *raw) Flush(<-chan struct{}, *gofuse.FlushIn) gofuse.Status { return gofuse.ENOSYS }
+// Flush has the kernel stop asking: a close changes nothing. That of a far program gives
+// back its locks of bytes.
+func (r *raw) Flush(_ <-chan struct{}, in *gofuse.FlushIn) gofuse.Status {
+	if r.far {
+		return r.unlock(in.NodeId, in.LockOwner)
+	}
+	return gofuse.ENOSYS
+}
 
 // Read answers READ.
 func (r *raw) Read(_ <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status) {
 	r = r.of(&in.NodeId)
-	n, err := r.c.Read(r.ctx(), r.node(in.NodeId), buf, int64(in.Offset))
+	read := r.c.Read
+	if in.Flags&syscall.O_NOATIME != 0 {
+		read = r.c.Peek
+	}
+	n, err := read(r.ctx(), r.node(in.NodeId), buf, int64(in.Offset))
 	if err != nil {
 		return nil, status(err)
 	}
@@ -258,6 +285,11 @@ func (r *raw) Writev(_ <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint
 		}
 		n += len(p)
 	}
+	if in.Flags&syscall.O_DIRECT != 0 && !r.far {
+		// Of asynchronous ones (io_submit) the kernel leaves in its cache what was read
+		// meanwhile. No page is locked for such a write, so this waits for reads only.
+		r.server.InodeNotify(in.NodeId, off, int64(n))
+	}
 	return uint32(n), gofuse.OK
 }
 
@@ -272,9 +304,29 @@ func (r *raw) FsyncDir(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status
 	return r.Fsync(cancel, in)
 }
 
+// demote takes setuid and setgid bits off a file that someone else than root changes in a
+// way of which the kernel does not say whether they are to go.
+func (r *raw) demote(ino uint64, who *gofuse.InHeader) error {
+	a, err := r.c.Attr(ino)
+	if err != nil || who.Uid == 0 || a.Mode&(syscall.S_ISUID|syscall.S_ISGID) == 0 {
+		return err
+	}
+	mode := a.Mode &^ syscall.S_ISUID
+	if mode&syscall.S_IXGRP != 0 || who.Gid != a.GID {
+		mode &^= syscall.S_ISGID
+	}
+	if _, err = r.c.SetAttr(r.ctx(), ino, fs.Set{Fields: fs.SetMode, Mode: mode}); err == nil {
+		r.demoted(ino)
+	}
+	return err
+}
+
 // Fallocate answers FALLOCATE.
 func (r *raw) Fallocate(_ <-chan struct{}, in *gofuse.FallocateIn) gofuse.Status {
 	r = r.of(&in.NodeId)
+	if err := r.demote(r.node(in.NodeId), &in.InHeader); err != nil {
+		return status(err)
+	}
 	return status(r.c.Allocate(r.ctx(), r.node(in.NodeId), in.Mode, int64(in.Offset), int64(in.Length)))
 }
 
@@ -296,6 +348,9 @@ func (r *raw) CopyFileRange(_ <-chan struct{}, in *gofuse.CopyFileRangeIn) (uint
 	to := r.of(&in.NodeIdOut)
 	if r = r.of(&in.NodeId); r != to {
 		return 0, gofuse.EXDEV // the kernel reads and writes then
+	}
+	if err := r.demote(r.node(in.NodeIdOut), &in.InHeader); err != nil {
+		return 0, status(err)
 	}
 	all, n, begun := int64(min(in.Len, 4<<30-4096)), int64(0), time.Now()
 	for n < all && time.Since(begun) < time.Second { // the caller comes back for the rest
@@ -323,19 +378,25 @@ func (r *raw) ReadDir(_ <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntry
 	}))
 }
 
-// ReadDirPlus answers READDIRPLUS.
+// ReadDirPlus answers READDIRPLUS. The kernel asks so always, for it guesses worse than we
+// do who wants attributes; an entry may come without.
 func (r *raw) ReadDirPlus(_ <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntryList) gofuse.Status {
 	if in.NodeId == hallID { // without attributes: nothing is opened for them
 		return r.readHall(in.Offset, func(e gofuse.DirEntry) bool { return out.AddDirLookupEntry(e) != nil })
 	}
 	r = r.of(&in.NodeId)
-	return status(r.c.ReadDirAttr(r.node(in.NodeId), in.Offset, func(e *fs.Entry, a *fs.Attr) bool {
+	dir := r.node(in.NodeId)
+	add := func(e *fs.Entry, a *fs.Attr) bool {
 		o := out.AddDirLookupEntry(gofuse.DirEntry{Name: e.Name, Ino: e.Ino, Mode: e.Mode, Off: e.Cookie})
 		if o != nil && a != nil {
 			r.entry(a, o)
 		}
 		return o != nil
-	}))
+	}
+	if !r.c.Browsed(dir) {
+		return status(r.c.ReadDir(dir, in.Offset, func(e *fs.Entry) bool { return add(e, nil) }))
+	}
+	return status(r.c.ReadDirAttr(dir, in.Offset, add))
 }
 
 // StatFs answers STATFS.
@@ -387,7 +448,11 @@ func (r *raw) ListXAttr(_ <-chan struct{}, h *gofuse.InHeader, dest []byte) (uin
 // SetXAttr answers SETXATTR.
 func (r *raw) SetXAttr(_ <-chan struct{}, in *gofuse.SetXAttrIn, name string, data []byte) gofuse.Status {
 	r = r.of(&in.NodeId)
-	return status(r.c.SetXattr(r.node(in.NodeId), name, data, in.Flags))
+	flags := in.Flags
+	if r.server.KernelSettings().Flags64()&gofuse.CAP_SETXATTR_EXT != 0 && in.SetXAttrFlags&gofuse.SETXATTR_ACL_KILL_SGID != 0 {
+		flags |= fs.XattrKillGroup
+	}
+	return status(r.c.SetXattr(r.node(in.NodeId), name, data, flags))
 }
 
 // RemoveXAttr answers REMOVEXATTR.

@@ -83,7 +83,7 @@ func (g *Gateway) ServeHTTP(w nethttp.ResponseWriter, r *nethttp.Request) {
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", "private, no-cache") // ask again, which costs little with an ETag
 	if err := g.serve(w, r); err != nil {
-		g.fail(w, r, err)
+		g.Fail(w, r, err)
 	}
 }
 
@@ -120,7 +120,7 @@ func (q *request) method() (do func() error, write bool) {
 	query := q.r.URL.Query()
 	switch q.r.Method {
 	case nethttp.MethodGet, nethttp.MethodHead:
-		for key, do := range map[string]func() error{"stat": q.stat, "list": q.list, "sums": q.sums, "usage": q.usage, "diff": q.diff, "quota": q.quota} {
+		for key, do := range map[string]func() error{"stat": q.stat, "list": q.list, "sums": q.sums, "usage": q.usage, "diff": q.diff, "quota": q.quota, "trash": q.trash} {
 			if query.Has(key) {
 				return do, false
 			}
@@ -131,6 +131,9 @@ func (q *request) method() (do func() error, write bool) {
 	case nethttp.MethodPatch:
 		if query.Has("quota") {
 			return q.setQuota, true
+		}
+		if query.Has("trash") {
+			return q.setTrash, true
 		}
 		return q.patch, true
 	case nethttp.MethodDelete:
@@ -170,8 +173,8 @@ func forPeople(r *nethttp.Request) bool {
 	return strings.Contains(r.Header.Get("Accept"), "text/html")
 }
 
-// fail answers with an error, unless the answer has begun.
-func (g *Gateway) fail(w nethttp.ResponseWriter, r *nethttp.Request, err error) {
+// Fail answers with an error, unless the answer has begun.
+func (g *Gateway) Fail(w nethttp.ResponseWriter, r *nethttp.Request, err error) {
 	if errors.Is(err, errBegun) || r.Context().Err() != nil {
 		g.log.DebugContext(r.Context(), "answer cut short", "err", err)
 		panic(nethttp.ErrAbortHandler) // so that the client sees that it is not whole

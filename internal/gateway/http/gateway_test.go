@@ -354,3 +354,30 @@ func TestStatuses(t *testing.T) {
 		}
 	}
 }
+
+// Removed files are kept if that is wanted, and come back.
+func TestTrashOverHTTP(t *testing.T) {
+	c, _ := serve(t)
+	ctx, tree := t.Context(), files.At(c.Do, "now")
+	if got, err := tree.SetTrash(ctx, 2); err != nil || got.Days != 2 {
+		t.Fatalf("kept for %+v, %v", got, err)
+	}
+	no(t, tree.Put(ctx, "a/b", strings.NewReader("text"), 4, files.Attrs{}))
+	no(t, tree.Remove(ctx, "a", true))
+	back := 0
+	for e, err := range tree.List(ctx, ".trash", false) {
+		no(t, err)
+		got, err := tree.PutBack(ctx, e.Path)
+		no(t, err)
+		back += got.Back
+	}
+	if back != 2 || read(t, tree, "a/b") != "text" {
+		t.Errorf("%d are back", back)
+	}
+	if _, err := tree.PutBack(ctx, "yesterday"); !errors.Is(err, atoll.ErrInvalid) {
+		t.Errorf("an hour that is none: %v", err)
+	}
+	if got, err := tree.SetTrash(ctx, 0); err != nil || got.Days != 0 {
+		t.Errorf("kept for %+v, %v", got, err)
+	}
+}

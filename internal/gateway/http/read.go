@@ -340,14 +340,19 @@ func (q *request) diff() error {
 	if err != nil && !(was.got && errors.Is(err, atoll.ErrNotExist)) {
 		return q.about(q.path, err)
 	}
+	alike, err := fs.Compare(q.ctx, old.c, q.c)
+	if err != nil {
+		return q.about(q.path, err)
+	}
 	out := q.lines()
-	d := differ{now: q, old: &old, send: out.send}
+	d := differ{now: q, old: &old, alike: alike, send: out.send}
 	return out.end(q.about(q.path, d.pair("", was, is)))
 }
 
 // differ finds what differs between two trees.
 type differ struct {
 	now, old *request
+	alike    *fs.Comparison
 	send     func(any) error
 }
 
@@ -381,8 +386,13 @@ func (d *differ) pair(path string, was, is place) error {
 	return d.dirs(path, a.Ino, b.Ino)
 }
 
-// dirs compares two directories.
+// dirs compares two directories. Where nothing changed it does not look.
 func (d *differ) dirs(path string, was, is uint64) error {
+	if was == is {
+		if same, err := d.alike.Same(is); same || err != nil {
+			return err
+		}
+	}
 	if path != "" {
 		path += "/"
 	}

@@ -25,7 +25,8 @@ type Backend interface {
 	Find(ctx context.Context, name string) (Medium, error)
 	// Remove moves a medium to the trash.
 	Remove(ctx context.Context, name string) error
-	// Visit opens a medium, or with number a version of it to read.
+	// Visit opens a medium, or with number a version of it to read. It fails with
+	// *Elsewhere when another server has the medium open.
 	Visit(ctx context.Context, kind Kind, name string, number uint64) (*Visit, error)
 
 	// State tells which versions a medium has.
@@ -81,19 +82,58 @@ type Version struct {
 	Props        map[string]string
 }
 
-// Visit is the use of an open medium; one of DB and Files is set. Leave it when it
-// is not needed any more.
+// Visit is the use of an open medium; one of DB and Files is set, and none of a
+// database that another server has open. Leave it when it is not needed any more.
 type Visit struct {
 	DB    *db.DB
-	Files *fs.Client // of this visit alone
+	Files Files // of this visit alone
+	far   *far  // the server that has it open, nil for this one
+	// Watch has a function called with each change of a file system, until Leave. It is
+	// called once at most, before Leave, and notify as fs.ClientOptions.Notify.
+	Watch func(notify func(fs.Change))
+
+	changes changes
 	// Ended is closed when a restore, or the loss of the medium, has ended this
 	// one: leave it and visit again.
 	Ended <-chan struct{}
 	Leave func()
 }
 
+// Files is a file system that is open here or at another server. Its methods are those
+// of fs.Client.
+type Files interface {
+	Attr(ino uint64) (fs.Attr, error)
+	Lookup(parent uint64, name string) (fs.Attr, error)
+	Readlink(ino uint64) (string, error)
+	ReadDir(ino, cookie uint64, fn func(*fs.Entry) bool) error
+	ReadDirAttr(ino, cookie uint64, fn func(*fs.Entry, *fs.Attr) bool) error
+	Usage(ctx context.Context, dir uint64) (fs.Usage, error)
+
+	Make(parent uint64, name string, m fs.Make) (fs.Attr, error)
+	Temp(parent uint64, m fs.Make) (fs.Attr, error)
+	Link(ino, parent uint64, name string) (fs.Attr, error)
+	Rename(parent uint64, name string, newParent uint64, newName string, flags uint32) error
+	Unlink(parent uint64, name string) error
+	Rmdir(parent uint64, name string) error
+	SetAttr(ctx context.Context, ino uint64, s fs.Set) (fs.Attr, error)
+	GetXattr(ino uint64, name string) ([]byte, error)
+	SetXattr(ino uint64, name string, value []byte, flags uint32) error
+	RemoveXattr(ino uint64, name string) error
+
+	Read(ctx context.Context, ino uint64, p []byte, off int64) (int, error)
+	Write(ctx context.Context, ino uint64, p []byte, off int64, kill bool) error
+	Copy(ctx context.Context, from uint64, off int64, to uint64, dst, n int64) (int64, error)
+	Fsync(ctx context.Context, ino uint64) error
+
+	Hold(ino uint64)
+	Forget(ino, n uint64)
+}
+
+var _ Files = (*fs.Client)(nil)
+
 // Cluster is what GetVar tells of the place.
 type Cluster struct {
 	ID, Server, Version string
+	CA                  string   // the hash of its authority
 	Servers             []string // the addresses of their APIs
 }

@@ -2,6 +2,7 @@ package mimei
 
 import (
 	"context"
+	"errors"
 	"reflect"
 	"strings"
 
@@ -52,11 +53,22 @@ func (s *Service) Call(ctx context.Context, name string, args []any) (any, error
 		return nil, err
 	}
 	defer s.calls.Done()
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	limit := callTimeout
+	if slow[f.name] {
+		limit = slowTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	in[0] = reflect.ValueOf(ctx)
 	out := f.method.Call(in)
 	if err, _ := out[len(out)-1].Interface().(error); err != nil {
+		if there := (*elsewhere)(nil); errors.As(err, &there) {
+			result, err := there.pass(ctx, f.name, args)
+			if err != nil {
+				return nil, convert(err)
+			}
+			return result, nil
+		}
 		return nil, convert(err)
 	}
 	if len(out) == 1 {
@@ -64,6 +76,9 @@ func (s *Service) Call(ctx context.Context, name string, args []any) (any, error
 	}
 	return out[0].Interface(), nil
 }
+
+// slow has the calls that read or write whole media.
+var slow = map[string]bool{"MMExport": true, "MMImport": true, "MMSync": true, "MMPublish": true, "MMProvide": true, "MMSum": true, "MMDiff": true, "CheckIntegrity": true}
 
 // arguments turns plain values into what the function takes.
 func (f *function) arguments(ctx context.Context, args []any) ([]reflect.Value, error) {

@@ -16,7 +16,7 @@ func (c calls) Hset(ctx context.Context, dbsid, key, field string, value any) (n
 	if err != nil {
 		return 0, err
 	}
-	err = c.s.write(ctx, dbsid, func(d data) error {
+	err = c.s.grow(ctx, dbsid, func(d data) error {
 		n = 0
 		fresh, err := d.HSet([]byte(key), []byte(field), v)
 		if fresh {
@@ -53,7 +53,7 @@ func (c calls) Hmset(ctx context.Context, dbsid, key string, values ...mimei.FVP
 		}
 		list[i] = v
 	}
-	return c.s.write(ctx, dbsid, func(d data) error {
+	return c.s.grow(ctx, dbsid, func(d data) error {
 		for i, p := range values {
 			if _, err := d.HSet([]byte(key), []byte(p.Field), list[i]); err != nil {
 				return err
@@ -110,7 +110,7 @@ func (c calls) HincrBy(ctx context.Context, dbsid, key, field string, delta int6
 	if err := keyOf(key, field); err != nil {
 		return 0, err
 	}
-	err = c.s.write(ctx, dbsid, func(d data) error {
+	err = c.s.grow(ctx, dbsid, func(d data) error {
 		var v db.Value
 		if n, err = d.HIncrBy([]byte(key), []byte(field), delta); err == nil {
 			v, err = d.HGet([]byte(key), []byte(field))

@@ -15,7 +15,7 @@ func (c calls) push(ctx context.Context, id, key string, left bool, list []any) 
 	if err != nil {
 		return 0, err
 	}
-	err = c.s.write(ctx, id, func(d data) (err error) { n, err = d.Push([]byte(key), left, values...); return err })
+	err = c.s.grow(ctx, id, func(d data) (err error) { n, err = d.Push([]byte(key), left, values...); return err })
 	return n, err
 }
 
@@ -94,7 +94,7 @@ func (c calls) Lset(ctx context.Context, mmsid, key string, index int64, value a
 	if err != nil {
 		return err
 	}
-	return c.s.write(ctx, mmsid, func(d data) error { return d.SetIndex([]byte(key), index, v) })
+	return c.s.grow(ctx, mmsid, func(d data) error { return d.SetIndex([]byte(key), index, v) })
 }
 
 // Lclear removes a list and returns its length.
@@ -140,7 +140,7 @@ func (c calls) Linsert(ctx context.Context, mmsid, key string, before bool, pivo
 	if err != nil {
 		return 0, err
 	}
-	err = c.s.write(ctx, mmsid, func(d data) (err error) { n, err = d.Insert([]byte(key), before, text, v); return err })
+	err = c.s.grow(ctx, mmsid, func(d data) (err error) { n, err = d.Insert([]byte(key), before, text, v); return err })
 	return n, err
 }
 

@@ -14,7 +14,12 @@ func (c calls) Sadd(ctx context.Context, mmsid, key string, args ...string) (int
 	if len(args) == 0 {
 		return 0, fail(mimei.ErrArg, "want one member at least")
 	}
-	return c.count(ctx, mmsid, args, func(d data, m []byte) (bool, error) { return d.SAdd([]byte(key), m) })
+	return c.count(ctx, mmsid, args, func(d data, m []byte) (bool, error) {
+		if err := d.room(); err != nil {
+			return false, err
+		}
+		return d.SAdd([]byte(key), m)
+	})
 }
 
 // Srem removes members and returns how many there were.
@@ -130,7 +135,7 @@ func (c calls) store(ctx context.Context, mmsid, to string, keys []string, how c
 	if err := keyOf(to); err != nil {
 		return 0, err
 	}
-	err = c.s.write(ctx, mmsid, func(d data) error {
+	err = c.s.grow(ctx, mmsid, func(d data) error {
 		members, err := d.combine(keys, how)
 		if err != nil {
 			return err

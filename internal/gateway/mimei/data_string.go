@@ -72,7 +72,7 @@ func (c calls) Set(ctx context.Context, dbsid, key string, value any) error {
 	if err != nil {
 		return err
 	}
-	return c.s.write(ctx, dbsid, func(d data) error { d.Set([]byte(key), v, false); return nil })
+	return c.s.grow(ctx, dbsid, func(d data) error { d.Set([]byte(key), v, false); return nil })
 }
 
 // Get returns the value of a string; nil if there is none.
@@ -106,7 +106,7 @@ func (c calls) Mset(ctx context.Context, dbsid string, pairs ...any) error {
 	if err != nil {
 		return err
 	}
-	return c.s.write(ctx, dbsid, func(d data) error {
+	return c.s.grow(ctx, dbsid, func(d data) error {
 		for i, k := range keys {
 			d.Set([]byte(k), list[i], false)
 		}
@@ -191,7 +191,7 @@ func (c calls) IncrBy(ctx context.Context, dbsid, key string, delta int64) (n in
 	if err := keyOf(key); err != nil {
 		return 0, err
 	}
-	err = c.s.write(ctx, dbsid, func(d data) error {
+	err = c.s.grow(ctx, dbsid, func(d data) error {
 		var v db.Value
 		if n, err = d.IncrBy([]byte(key), delta); err == nil {
 			v, err = d.Get([]byte(key))
@@ -230,7 +230,7 @@ func (c calls) Append(ctx context.Context, dbsid, key string, value any) (n int6
 	if err != nil {
 		return 0, err
 	}
-	err = c.s.write(ctx, dbsid, func(d data) error {
+	err = c.s.grow(ctx, dbsid, func(d data) error {
 		v, err := d.Get([]byte(key))
 		if err != nil {
 			return err

@@ -61,7 +61,7 @@ func (c calls) Zadd(ctx context.Context, mmsid, key string, args ...mimei.ScoreP
 			return 0, err
 		}
 	}
-	err = c.s.write(ctx, mmsid, func(d data) error {
+	err = c.s.grow(ctx, mmsid, func(d data) error {
 		n = 0
 		for _, p := range args {
 			s, err := d.score(p.Score)
@@ -90,7 +90,7 @@ func (c calls) Zaddwithseq(ctx context.Context, mmsid, key string, members ...st
 	if err := keyOf(append([]string{key}, members...)...); err != nil {
 		return 0, err
 	}
-	err = c.s.write(ctx, mmsid, func(d data) error {
+	err = c.s.grow(ctx, mmsid, func(d data) error {
 		if ret == 0 { // and the same when a transaction does it again
 			ret = int64(d.Seq()) + 1
 		}
@@ -163,7 +163,7 @@ func (c calls) ZincrBy(ctx context.Context, mmsid, key string, delta int64, memb
 	if err := keyOf(key, member); err != nil {
 		return 0, err
 	}
-	err = c.s.write(ctx, mmsid, func(d data) error {
+	err = c.s.grow(ctx, mmsid, func(d data) error {
 		s, err := d.score(delta)
 		if err != nil {
 			return err

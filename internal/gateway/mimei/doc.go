@@ -18,6 +18,9 @@
 //     function on the database, or in the handle's transaction. What it returns is
 //     durable on all copies.
 //
+// The server that has the sessions need not have the medium open: then the handle is a
+// visit to the one that has (far.go, host.go).
+//
 // # What is kept where
 //
 // Contents are in media named mimei/<mid>, with all that media have. The rest is in

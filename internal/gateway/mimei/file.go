@@ -26,6 +26,7 @@ type file struct {
 	write  bool
 	append bool
 	mac    *macFile // not nil: it never changes
+	pieces pieces   // of a temporary one
 
 	mu    sync.Mutex // guards the fields below
 	visit *Visit     // for which ino was found
@@ -204,7 +205,7 @@ func (s *Service) locate(ctx context.Context, sid, mmfsid string, want uint64) (
 	}
 	if h != nil && h.seat != nil {
 		p.v, err = h.seat.take(ctx)
-	} else if p.v, err = s.backend.Visit(ctx, KindFS, p.r.name(), p.number); err == nil {
+	} else if p.v, err = s.visit(ctx, KindFS, p.r.name(), p.number); err == nil {
 		p.leave = p.v.Leave
 	}
 	if err != nil {
@@ -253,7 +254,7 @@ func (c calls) MFOpenByPath(ctx context.Context, sid, mmfsid, path string, flag 
 func (s *Service) keepFile(ctx context.Context, h *handle, r *record) (string, error) {
 	if h.seat == nil {
 		h.seat = newSeat(func(ctx context.Context) (*Visit, error) {
-			return s.backend.Visit(ctx, KindFS, r.name(), h.number)
+			return s.visit(ctx, KindFS, r.name(), h.number)
 		})
 	}
 	v, err := h.seat.take(ctx)
@@ -340,10 +341,22 @@ func (c calls) MFSetData(ctx context.Context, fsid string, data []byte, start in
 	if err := h.untype(t, ino); err != nil {
 		return 0, err
 	}
-	if err := t.Write(ctx, ino, data, pos, false); err != nil {
+	written := h.file.writing(data, pos)
+	err = t.Write(ctx, ino, data, pos, false)
+	written(err == nil)
+	if err != nil {
 		return 0, err
 	}
 	return len(data), h.sync(ctx, t, ino)
+}
+
+// writing notes what is written to a temporary file.
+func (f *file) writing(data []byte, pos int64) (done func(ok bool)) {
+	if f.path == "" && pos >= 0 {
+		return f.pieces.writing(data, pos)
+	}
+	f.pieces.forget()
+	return func(bool) {}
 }
 
 // sync makes a file durable, unless it is temporary.
@@ -545,7 +558,7 @@ const maxEntries = 1_000_000
 func (t tree) list(ino uint64) ([]*mimei.FileInfo, error) {
 	out := []*mimei.FileInfo{}
 	err := t.ReadDirAttr(ino, 0, func(e *files.Entry, a *files.Attr) bool {
-		if a != nil && !strings.HasPrefix(e.Name, ".mimei-") {
+		if a != nil && !hidden(e.Name) {
 			out = append(out, info(e.Name, a))
 		}
 		return len(out) <= maxEntries
@@ -569,6 +582,7 @@ func (c calls) MFTruncate(ctx context.Context, fsid string, size int64) error {
 	if err := h.untype(t, ino); err != nil {
 		return err
 	}
+	h.file.pieces.forget()
 	if _, err := t.SetAttr(ctx, ino, files.Set{Fields: files.SetSize, Size: size}); err != nil {
 		return err
 	}
@@ -625,6 +639,7 @@ func (c calls) MFSetObject(ctx context.Context, fsid string, obj any) error {
 // swap puts a new file in the place of the handle's.
 func (h *handle) swap(ctx context.Context, t tree, old, fresh uint64) error {
 	f := h.file
+	f.pieces.forget()
 	if f.path != "" {
 		dir, name, err := t.parent(f.path)
 		if err == nil {

@@ -251,3 +251,31 @@ func TestMacFiles(t *testing.T) {
 	p.is(int64(2), "MMDelRef", sid, mid, id, empty)
 	p.is(int64(2), "MMClean", p.root(), 0)
 }
+
+// The name that IPFS has for a file is good wherever its macid is, and a medium that is a
+// file can be given its contents.
+func TestCIDs(t *testing.T) {
+	p := start(t)
+	anna, _ := p.user("anna")
+	const cid = "QmT78zSuBmuS4z925WZfrqQ1qHaJ56DQaTfyMUF7F8ff5o"
+	db := p.text("MMCreate", anna, "", "", "db", 2, 0)
+	p.refused(mimei.ErrNotExist, "MFOpenMacFile", anna, "", cid)
+	for range 2 { // the same file again is the same file
+		f := p.text("MFOpenTempFile", anna)
+		p.do("MFSetData", f, []byte("hello world\n"), 0)
+		p.is(cid, "MFTemp2Ipfs", f, db)
+		p.refused(mimei.ErrSession, "MFGetData", f, 0, -1)
+	}
+	p.is([]byte("hello world\n"), "MFGetData", p.text("MFOpenMacFile", anna, db, cid), 0, -1)
+	p.is(int64(1), "MMAddRef", anna, db, cid)
+	p.is(int64(3), "MMDelRef", anna, db, cid, cid, cid)
+	p.refused(mimei.ErrNotExist, "MFOpenMacFile", anna, db, cid)
+	file := p.text("MMCreate", anna, "", "", "file", 1, 0)
+	p.refused(mimei.ErrType, "MFSetCid", anna, db, cid)
+	p.refused(mimei.ErrNotExist, "MFSetCid", anna, file, "QmbFMke1KXqnYyBBWxB74N4c5SBnJMVAiMNRcGu6x1AwQH")
+	p.is("1", "MFSetCid", anna, file, cid)
+	p.is("2", "MFSetCid", anna, file, cid)
+	p.is([]byte("hello world\n"), "MFGetData", p.text("MMOpen", anna, file, "last"), 0, -1)
+	p.is(int64(1), "MMClean", p.root(), 0)
+	p.refused(mimei.ErrNotExist, "MFOpenMacFile", anna, "", cid)
+}

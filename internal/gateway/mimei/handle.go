@@ -21,9 +21,21 @@ type handle struct {
 	used    atomic.Int64
 	seat    *seat
 	file    *file // nil of a database
+	trusted bool  // of another server, which has looked at the rights
 
 	mu sync.Mutex // guards the fields below
 	tx *db.Txn
+	// away is the visit at another server in which a transaction is open.
+	away *Visit
+	// watched is the visit of which FSWatch has told.
+	watched *Visit
+}
+
+// open returns the transaction that is open on the handle, if there is one.
+func (h *handle) open() *db.Txn {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.tx
 }
 
 func (h *handle) touch() { h.used.Store(time.Now().UnixNano()) }
@@ -101,6 +113,15 @@ func (c calls) MMClose(ctx context.Context, mmsid string) error {
 type data struct {
 	*db.Tx
 	split bool
+	full  bool // has no room for more
+}
+
+// room fails when the database has no room for more.
+func (d data) room() error {
+	if d.full {
+		return fail(mimei.ErrQuota, "the database has no room left: delete something, or have its quota raised")
+	}
+	return nil
 }
 
 // database finds the database of a handle, and checks the rights on it.
@@ -116,17 +137,64 @@ func (s *Service) database(ctx context.Context, id string, write bool) (*handle,
 	if write {
 		want = mimei.RightWrite
 	}
-	if _, err := s.allowed(ctx, h.session, h.mid, want); err != nil {
-		return nil, nil, err
+	if !h.trusted {
+		if _, err := s.allowed(ctx, h.session, h.mid, want); err != nil {
+			return nil, nil, err
+		}
 	}
 	if write && h.number != 0 {
 		return nil, nil, fail(mimei.ErrReadOnly, "versions do not change; open cur to write")
 	}
 	v, err := h.seat.take(ctx)
+	if err == nil {
+		err = h.stays(v)
+	}
 	if err != nil {
 		return nil, nil, err
 	}
 	return h, v.DB, nil
+}
+
+// elsewhere says that a call has to be done at the server that has the database open.
+type elsewhere struct {
+	h *handle
+	v *Visit
+}
+
+// Error implements error.
+func (e *elsewhere) Error() string { return "the database is open at another server" }
+
+// stays fails when a transaction has ended since its database moved, which is told once,
+// and with *elsewhere when the database is not here.
+func (h *handle) stays(v *Visit) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	lost := h.away != nil && h.away != v || h.tx != nil && v.far != nil
+	if lost {
+		if h.tx != nil {
+			h.tx.Rollback()
+		}
+		h.tx, h.away = nil, nil
+		return fail(mimei.ErrConflict, "the transaction ended as another server took the database over; do it again")
+	}
+	if v.far != nil {
+		return &elsewhere{h, v}
+	}
+	return nil
+}
+
+// pass has a call done where the database is, in the transaction that is open there.
+func (e *elsewhere) pass(ctx context.Context, name string, args []any) (any, error) {
+	out, err := e.v.far.call(ctx, name, args[1:])
+	e.h.mu.Lock()
+	defer e.h.mu.Unlock()
+	switch {
+	case name == "Begin" && err == nil:
+		e.h.away = e.v
+	case name == "Commit" || name == "Rollback" || errors.Is(err, mimei.ErrTxTimeout):
+		e.h.away = nil
+	}
+	return out, err
 }
 
 // read runs fn on the database of a handle, or in its transaction.
@@ -140,16 +208,24 @@ func (s *Service) write(ctx context.Context, id string, fn func(data) error) err
 	return s.run(ctx, id, true, fn)
 }
 
+// grow is write for what may take room.
+func (s *Service) grow(ctx context.Context, id string, fn func(data) error) error {
+	return s.write(ctx, id, func(d data) error {
+		if err := d.room(); err != nil {
+			return err
+		}
+		return fn(d)
+	})
+}
+
 func (s *Service) run(ctx context.Context, id string, write bool, fn func(data) error) error {
 	h, d, err := s.database(ctx, id, write)
 	if err != nil {
 		return err
 	}
-	do := func(tx *db.Tx) error { return fn(data{tx, d.Split()}) }
-	h.mu.Lock()
-	tx := h.tx
-	h.mu.Unlock()
-	switch {
+	full := d.Full()
+	do := func(tx *db.Tx) error { return fn(data{tx, d.Split(), full}) }
+	switch tx := h.open(); {
 	case tx != nil:
 		return h.inTx(tx, do)
 	case write:
@@ -210,10 +286,19 @@ func (c calls) Begin(ctx context.Context, dbsid string, timeout int) error {
 }
 
 // endTx takes the transaction from a handle.
-func (s *Service) endTx(id string) (*db.Txn, error) {
+func (s *Service) endTx(ctx context.Context, id string) (*db.Txn, error) {
 	h, err := s.handle(id)
 	if err != nil {
 		return nil, err
+	}
+	if h.file == nil && h.number == 0 {
+		v, err := h.seat.take(ctx)
+		if err == nil {
+			err = h.stays(v)
+		}
+		if err != nil {
+			return nil, err
+		}
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -226,18 +311,36 @@ func (s *Service) endTx(id string) (*db.Txn, error) {
 }
 
 // Commit makes the changes of a transaction, all or none. ErrConflict when others
-// changed what it has read or written.
-func (c calls) Commit(ctx context.Context, dbsid string) error {
-	tx, err := c.s.endTx(dbsid)
+// changed what it has read or written. When an answer is lost, TxStatus tells by the id,
+// which is new each time, whether it was done.
+func (c calls) Commit(ctx context.Context, dbsid string, id ...string) error {
+	if len(id) > 0 && id[0] != "" {
+		if err := txID(id[0]); err != nil {
+			return err
+		}
+	}
+	tx, err := c.s.endTx(ctx, dbsid)
 	if err != nil {
 		return err
+	}
+	if len(id) > 0 && id[0] != "" {
+		err := tx.Run(func(tx *db.Tx) error {
+			if !tx.Note([]byte(id[0])) {
+				return fail(mimei.ErrExist, "a transaction %q was committed, or asked for, before", shorten(id[0]))
+			}
+			return nil
+		})
+		if err != nil {
+			tx.Rollback()
+			return replaced(err)
+		}
 	}
 	return replaced(tx.Commit(ctx))
 }
 
 // Rollback ends a transaction without a change.
-func (c calls) Rollback(_ context.Context, dbsid string) error {
-	tx, err := c.s.endTx(dbsid)
+func (c calls) Rollback(ctx context.Context, dbsid string) error {
+	tx, err := c.s.endTx(ctx, dbsid)
 	if err == nil {
 		tx.Rollback()
 	}

@@ -3,7 +3,6 @@ package mimei
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"math"
 	"net/http"
@@ -454,11 +453,11 @@ func (s *Service) serveHprose(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		return // the client was told
 	}
-	c.serve(r.Context(), websocket.BinaryMessage, func(ctx context.Context, msg []byte) []byte {
+	c.serve(r.Context(), websocket.BinaryMessage, func(ctx context.Context, _ int, msg []byte) [][]byte {
 		if len(msg) < 4 {
 			return nil
 		}
-		return append(binary.BigEndian.AppendUint32(nil, binary.BigEndian.Uint32(msg)), s.hprose(ctx, msg[4:])...)
+		return [][]byte{msg[:4:4], s.hprose(ctx, msg[4:])}
 	})
 }
 

@@ -1,6 +1,7 @@
 package mimei
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/mimei"
 )
 
@@ -87,5 +89,39 @@ func TestIds(t *testing.T) {
 		if got := contentSize(size + pieces*sumLen); got != size {
 			t.Errorf("%d bytes are read as %d", size, got)
 		}
+	}
+}
+
+// A stream of Redis is part of a database's digest, and no export leaves it out in silence.
+func TestStreamsCount(t *testing.T) {
+	ctx := t.Context()
+	d, err := db.OpenMemory(db.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close(context.Background())
+	sum := func() string {
+		b, err := (&Visit{DB: d}).sum(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(b)
+	}
+	empty := sum()
+	err = d.Update(ctx, func(tx *db.Tx) error {
+		s, err := tx.Entries([]byte("log"), true)
+		if err == nil {
+			s.Add(db.StreamID{Ms: 1}, [][]byte{[]byte("a"), []byte("b")})
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if sum() == empty {
+		t.Error("a database with a stream has the digest of an empty one")
+	}
+	if err := (&exporter{}).keys(ctx, d, nil); !errors.Is(err, mimei.ErrUnsupported) {
+		t.Errorf("export of a stream: %v", err)
 	}
 }

@@ -73,11 +73,11 @@ func (m *macFile) piece(ctx context.Context, t tree, ino uint64, i int64) ([]byt
 
 // openFiles opens the file system of Mac files, or makes it.
 func (s *Service) openFiles(ctx context.Context) (*Visit, error) {
-	v, err := s.backend.Visit(ctx, KindFS, filesName, 0)
+	v, err := s.visit(ctx, KindFS, filesName, 0)
 	if errors.Is(err, atoll.ErrNotExist) {
 		err = s.backend.Create(ctx, Medium{Name: filesName, Kind: KindFS, Description: "files that media of MiMei refer to; keep it"})
 		if err == nil || errors.Is(err, atoll.ErrExist) {
-			v, err = s.backend.Visit(ctx, KindFS, filesName, 0)
+			v, err = s.visit(ctx, KindFS, filesName, 0)
 		}
 	}
 	if err != nil {
@@ -182,7 +182,12 @@ func (c calls) MFOpenTempFile(ctx context.Context, sid string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	h := &handle{session: x, file: &file{write: true}, seat: newSeat(c.s.openFiles)}
+	return c.s.temporary(ctx, x)
+}
+
+// temporary makes a temporary file of a session, and returns its handle.
+func (s *Service) temporary(ctx context.Context, x *session) (string, error) {
+	h := &handle{session: x, file: &file{write: true}, seat: newSeat(s.openFiles)}
 	v, err := h.seat.take(ctx)
 	if err != nil {
 		h.seat.leave()
@@ -192,7 +197,7 @@ func (c calls) MFOpenTempFile(ctx context.Context, sid string) (string, error) {
 	if err == nil {
 		v.Files.Hold(a.Ino)
 		h.file.visit, h.file.ino = v, a.Ino
-		return c.s.keepFile(ctx, h, nil)
+		return s.keepFile(ctx, h, nil)
 	}
 	h.seat.leave()
 	return "", err
@@ -219,7 +224,7 @@ func (c calls) MFTemp2MacFile(ctx context.Context, fsid, mid string) (string, er
 	if err != nil {
 		return "", err
 	}
-	sums, err := t.sums(ctx, ino, a.Size)
+	sums, err := t.sums(ctx, ino, a.Size, &h.file.pieces)
 	if err != nil {
 		return "", err
 	}
@@ -250,17 +255,26 @@ func (t tree) shorten(ctx context.Context, ino uint64, size int64) error {
 	return err
 }
 
-// sums returns the sums of all MiB of a file, several at a time.
-func (t tree) sums(ctx context.Context, ino uint64, size int64) ([]byte, error) {
+// sums returns the sums of all MiB of a file, and reads those that are not known, several at
+// a time.
+func (t tree) sums(ctx context.Context, ino uint64, size int64, known *pieces) ([]byte, error) {
 	pieces := (size + macPiece - 1) / macPiece
 	out := make([]byte, pieces*sumLen)
 	g, ctx := errgroup.WithContext(ctx)
 	workers := int64(max(2, runtime.NumCPU()))
 	for w := range workers {
 		g.Go(func() error {
-			p := make([]byte, min(macPiece, size))
+			var p []byte
 			for i := w; i < pieces; i += workers {
-				part := p[:min(macPiece, size-i*macPiece)]
+				n := min(macPiece, size-i*macPiece)
+				if sum, ok := known.sum(i, n); ok {
+					copy(out[i*sumLen:], sum[:])
+					continue
+				}
+				if p == nil {
+					p = make([]byte, min(macPiece, size))
+				}
+				part := p[:n]
 				if n, err := t.Read(ctx, ino, part, i*macPiece); err != nil || n != len(part) {
 					return errors.Join(err, fmt.Errorf("%d of %d bytes", n, len(part)))
 				}
@@ -310,6 +324,9 @@ func (c calls) MFOpenMacFile(ctx context.Context, sid, mid, fileid string) (stri
 	if err != nil {
 		return "", err
 	}
+	if fileid, err = c.s.macidFor(ctx, fileid); err != nil {
+		return "", err
+	}
 	v, m, _, err := c.s.openMac(ctx, x, mid, fileid)
 	if err != nil {
 		return "", err
@@ -332,6 +349,9 @@ func (c calls) MFIsExist(ctx context.Context, fsid, fileid string) (bool, error)
 			return false, nil
 		}
 		return err == nil, err
+	}
+	if fileid, err = c.s.macidFor(ctx, fileid); err != nil {
+		return false, err
 	}
 	if h.mid == "" {
 		return c.s.mayReadMac(ctx, h.session, "", fileid)
@@ -359,7 +379,7 @@ func (c calls) MMClean(ctx context.Context, sid string, hours int) (int, error) 
 // A file that is being referred to just now stays: both take turns. Any error ends
 // it, for what cannot be read may refer to anything.
 func (s *Service) clean(ctx context.Context, before time.Time) (n int, err error) {
-	v, err := s.backend.Visit(ctx, KindFS, filesName, 0)
+	v, err := s.visit(ctx, KindFS, filesName, 0)
 	if errors.Is(err, atoll.ErrNotExist) {
 		return 0, nil
 	}
@@ -406,7 +426,10 @@ func (s *Service) cleanOne(ctx context.Context, t tree, dir uint64, id string) (
 	if err := t.Unlink(dir, id); err != nil {
 		return false, err
 	}
-	return true, s.note(ctx, func(tx *db.Tx) error { tx.Del(db.Set, keyUp(id)); return nil })
+	return true, s.note(ctx, func(tx *db.Tx) error {
+		tx.Del(db.Set, keyUp(id))
+		return forgetCID(tx, id)
+	})
 }
 
 // allKeepers is what the cleaner takes of Service.keeping, so that it is alone;

@@ -63,7 +63,17 @@ func (c calls) MMCreate(ctx context.Context, sid, appid, ext, mark string, tp by
 		Mid: midOf(x.uid, appid, ext, mark), Author: x.uid, Owner: x.name, App: appid, Ext: ext, Mark: mark,
 		Type: tp, Right: newRight(right), Created: time.Now().UTC(),
 	}
-	return r.Mid, c.s.create(ctx, r, func(m Medium) error { return c.s.backend.Create(ctx, m) })
+	return r.Mid, c.s.makeNew(ctx, x, r)
+}
+
+// makeNew makes the medium of a record for a session, unless it is there.
+func (s *Service) makeNew(ctx context.Context, x *session, r *record) error {
+	return s.create(ctx, r, func(m Medium) error {
+		if err := s.mayCreate(ctx, x); err != nil {
+			return err
+		}
+		return s.backend.Create(ctx, m)
+	})
 }
 
 // create makes the medium of a record, if it is not there. The record comes last:
@@ -102,7 +112,7 @@ func (s *Service) create(ctx context.Context, r *record, make func(Medium) error
 
 // addContent makes the one file of a File.
 func (s *Service) addContent(ctx context.Context, r *record) error {
-	v, err := s.backend.Visit(ctx, KindFS, r.name(), 0)
+	v, err := s.visit(ctx, KindFS, r.name(), 0)
 	if err != nil {
 		return err
 	}
@@ -145,7 +155,7 @@ func (c calls) MMOpen(ctx context.Context, sid, mid, ver string, opt ...string) 
 		return c.s.keepFile(ctx, h, r)
 	}
 	h.seat = newSeat(func(ctx context.Context) (*Visit, error) {
-		return c.s.backend.Visit(ctx, r.kind(), r.name(), number)
+		return c.s.visit(ctx, r.kind(), r.name(), number)
 	})
 	if _, err := h.seat.take(ctx); err != nil {
 		h.seat.leave()
@@ -170,18 +180,28 @@ func (c calls) MMList(ctx context.Context, sid, prefix string) ([]string, error)
 
 // listed returns the mids of all media on which a session has a right.
 func (s *Service) listed(ctx context.Context, x *session, want uint64) ([]string, error) {
+	out := []string{}
+	err := s.eachRecord(ctx, func(r *record) {
+		if r.rights(x)&want != 0 {
+			out = append(out, r.Mid)
+		}
+	})
+	return out, err
+}
+
+// eachRecord calls fn for what is known of each medium.
+func (s *Service) eachRecord(ctx context.Context, fn func(*record)) error {
 	var all [][]byte
 	err := s.book(ctx, func(tx *db.Tx) (err error) {
 		all, err = tx.Members(db.Hash, keyMedia)
 		return err
 	})
-	out := []string{}
 	for _, mid := range all {
-		if r, err := s.record(ctx, string(mid)); err == nil && r.rights(x)&want != 0 {
-			out = append(out, r.Mid)
+		if r, err := s.record(ctx, string(mid)); err == nil {
+			fn(r)
 		}
 	}
-	return out, err
+	return err
 }
 
 // MMDelete moves a medium to the trash, from which an administrator can take it

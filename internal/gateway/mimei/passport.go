@@ -118,11 +118,19 @@ func (c calls) SignPPT(ctx context.Context, sid string, m map[string]string, per
 	return c.s.sign(ctx, x.name, m, period)
 }
 
-// RequestService tells what the user of a passport may ask of this cluster.
+// RequestService tells what the user of a passport may ask of this cluster: the terms of
+// each service (GrantService).
 func (c calls) RequestService(ctx context.Context, ppt string) (map[string]map[string]string, error) {
 	m, err := c.s.verify(ctx, ppt)
 	if err != nil {
 		return nil, err
 	}
-	return map[string]map[string]string{"mimei": {"create": "true", "uid": m[pptUser]}}, nil
+	out := map[string]map[string]string{}
+	for _, service := range []string{serviceMedia, serviceSync} {
+		if out[service], err = c.s.terms(ctx, service, m[pptUser]); err != nil {
+			return nil, err
+		}
+		out[service]["uid"] = m[pptUser]
+	}
+	return out, nil
 }

@@ -46,7 +46,7 @@ func split(path string) ([]string, error) {
 }
 
 // tree is a file system as its client sees it.
-type tree struct{ *files.Client }
+type tree struct{ Files }
 
 // find follows a path, with links inside the file system.
 func (t tree) find(path string) (files.Attr, error) {
@@ -122,7 +122,12 @@ func (t tree) parent(path string) (dir files.Attr, name string, err error) {
 }
 
 // unused makes a name that nobody has, for what is to be renamed when it is ready.
-func unused() string { return ".mimei-" + newID()[:16] }
+func unused() string { return unusedPrefix + newID()[:16] }
+
+const unusedPrefix = ".mimei-"
+
+// hidden reports whether a name is such a one.
+func hidden(name string) bool { return strings.HasPrefix(name, unusedPrefix) }
 
 // info describes an inode.
 func info(name string, a *files.Attr) *mimei.FileInfo {

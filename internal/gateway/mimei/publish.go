@@ -70,16 +70,28 @@ func (c calls) MMSum(ctx context.Context, sid, mid, ver string, tp ...string) (s
 		}
 		number = v.Number
 	}
-	v, err := c.s.backend.Visit(ctx, r.kind(), r.name(), number)
+	v, err := c.s.visit(ctx, r.kind(), r.name(), number)
 	if err != nil {
 		return "", err
 	}
 	defer v.Leave()
+	sum, err := v.sum(ctx)
+	if err != nil {
+		return "", err
+	}
+	return base64.RawURLEncoding.EncodeToString(sum), nil
+}
+
+// sum returns a digest of all contents.
+func (v *Visit) sum(ctx context.Context) (sum []byte, err error) {
 	h := sha256.New()
 	switch {
-	case v.DB == nil:
+	case v.Files != nil:
 		err = tree{v.Files}.sum(ctx, h, rootIno)
-	case number != 0:
+	case v.far != nil:
+		a, err := v.far.do(ctx, question{Op: opSum})
+		return a.Data, err
+	case v.DB.ReadOnly():
 		err = v.DB.View(ctx, func(tx *db.Tx) error { return sumKeys(tx, h) })
 	default: // on a snapshot, so that others need not wait
 		var tx *db.Txn
@@ -88,10 +100,7 @@ func (c calls) MMSum(ctx context.Context, sid, mid, ver string, tp ...string) (s
 			tx.Rollback()
 		}
 	}
-	if err != nil {
-		return "", err
-	}
-	return base64.RawURLEncoding.EncodeToString(h.Sum(nil)), nil
+	return h.Sum(nil), err
 }
 
 // add hashes texts with their lengths, so that no two lists look the same.
@@ -104,7 +113,7 @@ func add(h hash.Hash, parts ...[]byte) {
 
 // sumKeys hashes all keys in their order.
 func sumKeys(tx *db.Tx, h hash.Hash) error {
-	for kind := db.String; kind <= db.ZSet; kind++ {
+	for kind := db.String; kind <= db.Stream; kind++ {
 		var names [][]byte
 		tx.Names(kind, db.Bound{}, db.Bound{}, false, func(name []byte, _ db.Kind) bool {
 			names = append(names, append([]byte{}, name...))
@@ -129,6 +138,17 @@ func sumKey(tx *db.Tx, h hash.Hash, kind db.Kind, name []byte) error {
 		return err
 	case db.List:
 		return tx.Range(name, 0, -1, value)
+	case db.Stream:
+		s, err := tx.Entries(name, false)
+		if err != nil || s == nil {
+			return err
+		}
+		s.Each(db.StreamID{}, db.MaxStreamID(), false, func(id db.StreamID, fields [][]byte) bool {
+			add(h, binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, id.Ms), id.Seq))
+			add(h, fields...)
+			return true
+		})
+		return nil
 	case db.ZSet:
 		return tx.ZScores(name, db.MinScore, db.MaxScore, false, func(m []byte, s db.Score) bool {
 			add(h, m, binary.BigEndian.AppendUint64(nil, uint64(s)))
@@ -158,7 +178,7 @@ func (t tree) sum(ctx context.Context, h hash.Hash, dir uint64) error {
 			err = t.sum(ctx, h, a.Ino)
 		case unix.S_IFREG:
 			var sums []byte
-			if sums, err = t.sums(ctx, a.Ino, a.Size); err == nil {
+			if sums, err = t.sums(ctx, a.Ino, a.Size, &pieces{}); err == nil {
 				add(h, sums, binary.BigEndian.AppendUint64(nil, uint64(a.Size)))
 			}
 		}

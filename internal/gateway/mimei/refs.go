@@ -212,6 +212,9 @@ func (c calls) MMAddRef(ctx context.Context, sid, mid string, fileids ...string)
 	var there []string
 	var last error
 	for _, id := range fileids {
+		if id, err = c.s.macidFor(ctx, id); err != nil {
+			return 0, err
+		}
 		if err := c.s.reachable(ctx, x, id); err != nil {
 			last = err
 			continue
@@ -255,10 +258,16 @@ func (c calls) MMDelRef(ctx context.Context, sid, mid string, fileids ...string)
 		return 0, err
 	}
 	defer done()
+	ids := make([]string, len(fileids))
+	for i, id := range fileids {
+		if ids[i], err = c.s.macidFor(ctx, id); err != nil {
+			return 0, err
+		}
+	}
 	count := 0
 	err = c.s.note(ctx, func(tx *db.Tx) error {
 		key := keyRefs(h.r.Mid)
-		for _, id := range fileids {
+		for _, id := range ids {
 			v, err := tx.HGet(key, []byte(id))
 			if err != nil {
 				return err

@@ -13,6 +13,7 @@ import (
 type seat struct {
 	open func(context.Context) (*Visit, error)
 	turn chan struct{} // one at a time opens
+	gone chan struct{} // closed by leave
 	mu   struct {
 		sync.Mutex
 		visit *Visit // nil while there is none
@@ -21,7 +22,7 @@ type seat struct {
 }
 
 func newSeat(open func(context.Context) (*Visit, error)) *seat {
-	return &seat{open: open, turn: make(chan struct{}, 1)}
+	return &seat{open: open, turn: make(chan struct{}, 1), gone: make(chan struct{})}
 }
 
 // take returns the visit. It ends with its context.
@@ -81,12 +82,22 @@ func (v *Visit) ended() bool {
 	}
 }
 
+// over reports whether the seat was given up.
+func (t *seat) over() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.mu.left
+}
+
 // leave gives up the seat for good.
 func (t *seat) leave() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if v := t.mu.visit; v != nil {
 		v.Leave()
+	}
+	if !t.mu.left {
+		close(t.gone)
 	}
 	t.mu.visit, t.mu.left = nil, true
 }

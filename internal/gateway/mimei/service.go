@@ -17,6 +17,10 @@ import (
 const (
 	// callTimeout bounds a call.
 	callTimeout = 2 * time.Minute
+	// slowTimeout bounds those that read or write whole media.
+	slowTimeout = 6 * time.Hour
+	// followPeriod is how often media of other clusters are fetched again.
+	followPeriod = time.Hour
 	// maxSessions and maxHandles bound what clients may keep open; the second is
 	// for each session.
 	maxSessions = 100_000
@@ -78,6 +82,7 @@ func Open(o Options) *Service {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.wg.Go(func() { s.tidy(ctx) })
+	s.wg.Go(func() { s.follow(ctx, followPeriod) })
 	return s
 }
 
@@ -154,7 +159,7 @@ func (s *Service) expire(ctx context.Context, since time.Time) {
 		}
 	}
 	for _, h := range s.mu.handles {
-		if h.used.Load() < since.UnixNano() {
+		if h.used.Load() < since.UnixNano() && !h.trusted {
 			ended = append(ended, h)
 		}
 	}

@@ -59,6 +59,8 @@ type record struct {
 	// right, and Restoring one that it is being made of, or was when we crashed.
 	Parent    uint64 `json:"parent"`
 	Restoring uint64 `json:"restoring"`
+	// Importing says that cur is a part of what is being imported.
+	Importing bool `json:"importing"`
 }
 
 func (r *record) name() string {
@@ -77,12 +79,15 @@ func (r *record) kind() Kind {
 
 // openSystem opens the system database, or makes it.
 func (s *Service) openSystem(ctx context.Context) (*Visit, error) {
-	v, err := s.backend.Visit(ctx, KindDB, SystemName, 0)
+	v, err := s.backend.Visit(ctx, KindDB, SystemName, 0) // nowhere else: who has it has the sessions
 	if errors.Is(err, atoll.ErrNotExist) {
 		err = s.backend.Create(ctx, Medium{Name: SystemName, Kind: KindDB, Split: true, Description: "what MiMei knows of its media; keep it"})
 		if err == nil || errors.Is(err, atoll.ErrExist) {
 			v, err = s.backend.Visit(ctx, KindDB, SystemName, 0)
 		}
+	}
+	if there := (*Elsewhere)(nil); errors.As(err, &there) {
+		return nil, fail(mimei.ErrUnavailable, "another server has just taken over the sessions; call again")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open the database of MiMei: %w", err)

@@ -17,7 +17,8 @@ type door func(name string, args ...any) (any, error)
 // typed calls by the methods of the Go client, whose arguments and results have the
 // published types.
 func typed(c *mimei.Client) door {
-	return func(name string, args ...any) (any, error) {
+	return func(name string, args ...any) (x any, err error) {
+		defer func() { tried.note(name, "Go", err) }()
 		m := reflect.ValueOf(c).MethodByName(name)
 		if !m.IsValid() {
 			return nil, fmt.Errorf("the Go client has no %s", name)
@@ -146,6 +147,8 @@ var tables = map[string][]step{
 		c("Lpop", "c", "l"), c("Rpop", "y", "l"), c("Lpop", nil, "no"), c("Lrange", list(2, "a"), "l", -100, 100), c("Lrange", list(), "l", 2, 1),
 		c("Linsert", 3, "l", true, "a", "b"), c("Linsert", -1, "l", true, "no", "b"), c("Linsert", 0, "no", true, "a", "b"), c("Lpos", 1, "l", "b"), c("Lpos", -1, "l", "no"),
 		c("Lrem", 1, "l", 0, "b"), c("Lmove", 2, "l", "m", "left", "right"), c("Lmove", nil, "no", "m", "left", "right"), c("Lmove", mimei.ErrArg, "l", "m", "up", "right"),
+		c("Blpop", map[string]any{"key": "m", "value": 2}, 9, "no", "m"), c("Brpop", nil, 1, "no", "m"), c("Brpop", mimei.ErrArg, 1), c("Blpop", mimei.ErrArg, 101, "l"), c("Rpush", 1, "m", 2),
+		c("Begin", nil, 9), c("Brpop", map[string]any{"key": "m", "value": 2}, 9, "m"), c("Blpop", nil, 100, "m"), c("Rollback", nil),
 		c("Rpush", 4, "l", "b", "c", "d"), c("Ltrim", nil, "l", 1, 2), c("Lrange", list("b", "c"), "l", 0, -1), c("Lclear", 2, "l"), c("Lclear", 0, "l"), c("Lmclear", 1, "m", "l", "m"),
 		c("Rpush", 1, "l", 1), c("Lpop", 1, "l"), c("Lexists", false, "l"),
 	},
@@ -177,7 +180,7 @@ var tables = map[string][]step{
 		c("Set", nil, "k", "s"), c("Hset", 1, "k", "f", 1), c("Zadd", 1, "k", map[string]any{"score": 1, "member": "a"}), c("Rpush", 1, "k", "l"), c("Sadd", 1, "k", "m"),
 		c("Scan", list("k"), "", "", 0, true, 0), c("Scan", list("k"), "", "", 0, true, 4), c("Scan", mimei.ErrArg, "", "", 0, true, 5), c("Hset", 1, "j", "f", 1), c("Hset", 1, "l", "f", 1),
 		c("Scan", list("j", "k"), "", "", 2, true, 2), c("Scan", list("l"), "k", "", 2, false, 2), c("RevScan", list("l", "k"), "", "", 2, true, 2), c("RevScan", list("k", "j"), "k", "", 0, true, 2),
-		c("Del", 1, "k"), c("Get", nil, "k"), c("Hget", 1, "k", "f"), c("DBSize", 6), c("CheckIntegrity", nil, 0, "", false), c("Flush", 6), c("DBSize", 0),
+		c("Del", 1, "k"), c("Get", nil, "k"), c("Hget", 1, "k", "f"), c("DBSize", 6), c("DBStat", map[string]any{"strings": 0, "lists": 1, "hashes": 3, "sets": 1, "zsets": 1, "seq": 14}), c("CheckIntegrity", nil, 0, "", false), c("Flush", 6), c("DBSize", 0),
 	},
 	"transactions": {
 		c("Commit", mimei.ErrTx), c("Rollback", mimei.ErrTx), c("Begin", mimei.ErrArg, -1), c("Begin", nil, 0), c("Begin", mimei.ErrTx, 0),
@@ -185,6 +188,9 @@ var tables = map[string][]step{
 		c("Begin", nil, 10), c("Hset", 1, "h", "a", 1), c("Hset", 0, "h", "a", 2), c("Hscan", fields("a", 2), "h", "", "", 0, true), c("Zadd", 1, "z", map[string]any{"score": 1, "member": "a"}),
 		c("Zrem", 1, "z", "a"), c("Zadd", 1, "z", map[string]any{"score": 4, "member": "a"}), c("Commit", nil), c("Hget", 2, "h", "a"), c("Zscore", 4, "z", "a"), c("Zrank", 0, "z", "a"),
 		c("Begin", nil, 10), c("Hdel", 1, "h", "a"), c("Commit", nil), c("Hget", nil, "h", "a"), // deletes in a transaction last
+		c("Begin", nil, 10), c("Set", nil, "k", 5), c("Commit", mimei.ErrArg, long), c("Commit", nil, "id"), c("TxStatus", true, "id"), c("TxStatus", mimei.ErrArg, ""),
+		c("Begin", nil, 10), c("Set", nil, "k", 6), c("Commit", mimei.ErrExist, "id"), c("Get", 5, "k"), // done already
+		c("TxStatus", false, "late"), c("Begin", nil, 10), c("Set", nil, "k", 7), c("Commit", mimei.ErrExist, "late"), c("Get", 5, "k"), // it was said to be lost
 	},
 	"arguments": {
 		c("Hset", mimei.ErrArg, "h"), c("Set", mimei.ErrArg, "h", 1, 2), c("Lrange", mimei.ErrArg, "l", "x", 1),
@@ -202,8 +208,7 @@ var unified = []step{
 func TestDatabaseCalls(t *testing.T) {
 	p := start(t)
 	sid, _ := p.user("anna")
-	goClient := p.client()
-	doors := map[string]door{"http": p.post, "go": typed(goClient)}
+	doors := map[string]door{"http": p.http, "go": p.typed}
 	for how, do := range doors {
 		for name, steps := range tables {
 			t.Run(how+"/"+name, func(t *testing.T) {
@@ -231,6 +236,9 @@ func TestClientHasAll(t *testing.T) {
 	if err != nil || len(names) < 100 {
 		t.Fatal(names, err)
 	}
+	tried.mu.Lock()
+	tried.all = names
+	tried.mu.Unlock()
 	for _, name := range names {
 		if _, ok := reflect.TypeFor[*mimei.Client]().MethodByName(name); !ok {
 			t.Errorf("the Go client has no %s", name)

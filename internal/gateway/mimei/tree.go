@@ -31,21 +31,44 @@ func (c calls) in(ctx context.Context, sid, mmfsid string, write bool, fn func(*
 	return p.durable(ctx)
 }
 
-// FSFind follows a path as far as it leads.
-func (c calls) FSFind(ctx context.Context, sid, mmfsid, path string) (out *mimei.FindResult, err error) {
+// A file whose name ends so leads into the file system whose mid, or "mid:ver", it has.
+const mountSuffix = ".mmfs"
+
+// FSFind follows a path as far as it leads, also into other file systems: a file NAME.mmfs
+// on the way has the mid, or "mid:ver", of where it goes on.
+func (c calls) FSFind(ctx context.Context, sid, mmfsid, path string) (*mimei.FindResult, error) {
+	for range maxLinks {
+		out, next, err := c.findIn(ctx, sid, mmfsid, path)
+		if err != nil || next == "" {
+			return out, err
+		}
+		mmfsid, path = next, out.Left
+	}
+	return nil, fail(mimei.ErrArg, "too many file systems on the way to %q", shorten(path))
+}
+
+// findIn is FSFind in one file system; next is where the rest of the path leads.
+func (c calls) findIn(ctx context.Context, sid, mmfsid, path string) (out *mimei.FindResult, next string, err error) {
 	err = c.in(ctx, sid, mmfsid, false, func(p *spot) error {
 		names, err := split(path)
 		if err != nil {
 			return err
 		}
-		_, left, err := p.follow(names)
+		a, left, err := p.follow(names)
 		if errors.Is(err, files.ErrNotDir) {
 			err = nil
 		}
-		out = &mimei.FindResult{FSID: p.r.Mid, FullName: "/" + strings.Join(names[:max(0, len(names)-len(left))], "/"), Left: strings.Join(left, "/")}
+		found := names[:max(0, len(names)-len(left))]
+		out = &mimei.FindResult{FSID: p.r.Mid, FullName: "/" + strings.Join(found, "/"), Left: strings.Join(left, "/")}
+		if err != nil || len(left) == 0 || len(found) == 0 || a.IsDir() || !strings.HasSuffix(found[len(found)-1], mountSuffix) {
+			return err
+		}
+		where := make([]byte, min(a.Size, 100))
+		n, err := p.Read(ctx, a.Ino, where, 0)
+		next = strings.TrimSpace(string(where[:n]))
 		return err
 	})
-	return out, err
+	return out, next, err
 }
 
 // FSStat describes what is at a path.
@@ -258,12 +281,16 @@ func (c calls) FSSetMime(ctx context.Context, sid, mmfsid, path, mimeType string
 // there, in version srcVer if that is not empty, "mm://mid[:ver]/path" or a macid. A
 // file at dst is replaced at one moment, a directory is not.
 func (c calls) FSCopy(ctx context.Context, fsid, dst, src, srcVer string) error {
-	to, err := c.s.locate(ctx, fsid, fsid, mimei.RightRead|mimei.RightWrite)
+	sid := fsid
+	if _, err := c.s.session(fsid); err != nil {
+		sid = "" // it is a mid, and the caller whoever may write there
+	}
+	to, err := c.s.locate(ctx, sid, fsid, mimei.RightRead|mimei.RightWrite)
 	if err != nil {
 		return err
 	}
 	defer to.leave()
-	from, a, path, done, err := c.source(ctx, to, fsid, src, srcVer)
+	from, a, path, done, err := c.source(ctx, to, sid, src, srcVer)
 	if err != nil {
 		return err
 	}
@@ -310,6 +337,9 @@ type origin struct {
 // source finds what FSCopy is to copy.
 func (c calls) source(ctx context.Context, to *spot, sid, src, ver string) (from origin, a files.Attr, path string, done func(), err error) {
 	where := to.r.Mid
+	if src, err = c.s.macidFor(ctx, src); err != nil {
+		return from, a, "", nil, err
+	}
 	path = src
 	if rest, ok := strings.CutPrefix(src, "mm://"); ok {
 		where, path, _ = strings.Cut(rest, "/")

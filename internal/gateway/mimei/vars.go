@@ -2,7 +2,9 @@ package mimei
 
 import (
 	"context"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/atollstore/atoll/mimei"
 )
@@ -13,7 +15,11 @@ import (
 //	mmversions MID  its versions, oldest first
 //	mmrights MID    the rights of its members, and under "" those of the groups
 //	stat MID        bytes that each version shows and alone holds
+//	userinfo UID    what a user tells of itself (SetUserInfo); "" the session's
+//	appdata OWNER APP TYPE [MARK]  the mid of an application's data
 //	ver, hostid, nodeid, nodes   the program, the cluster, this server, all servers
+//	calls           the names of all calls
+//	ca              the hash of the cluster's authority, for MMSync from another cluster
 //	ppt HOURS, context_ppt       a passport; only by the server's own socket
 func (c calls) GetVar(ctx context.Context, sid, name string, args ...string) (any, error) {
 	switch name {
@@ -27,17 +33,28 @@ func (c calls) GetVar(ctx context.Context, sid, name string, args ...string) (an
 			return nil, err
 		}
 		return c.s.mediumVar(ctx, r, name)
+	case "calls":
+		names := c.s.Names()
+		slices.Sort(names)
+		return names, nil
+	case "userinfo":
+		return c.s.userInfo(ctx, sid, args)
+	case "appdata":
+		if len(args) < 3 {
+			return nil, fail(mimei.ErrArg, "appdata wants an owner, an application and a type")
+		}
+		return c.MMGetAppDataID(ctx, sid, args[1], args[2], args[0], strings.Join(args[3:], ""))
 	case "ppt", "context_ppt":
 		return c.s.localPassport(ctx, args)
-	case "ver", "hostid", "nodeid", "nodes":
+	case "ver", "hostid", "nodeid", "nodes", "ca":
 	default:
-		return nil, fail(mimei.ErrArg, "there is no variable %q; want mminfo, mmversions, mmrights, stat, ver, hostid, nodeid, nodes, ppt or context_ppt", shorten(name))
+		return nil, fail(mimei.ErrArg, "there is no variable %q; want mminfo, mmversions, mmrights, stat, userinfo, appdata, ver, hostid, nodeid, nodes, ca, calls, ppt or context_ppt", shorten(name))
 	}
 	cluster, err := c.s.backend.Cluster(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return map[string]any{"ver": cluster.Version, "hostid": cluster.ID, "nodeid": cluster.Server, "nodes": cluster.Servers}[name], nil
+	return map[string]any{"ver": cluster.Version, "hostid": cluster.ID, "nodeid": cluster.Server, "nodes": cluster.Servers, "ca": cluster.CA}[name], nil
 }
 
 // GetVarByContext is GetVar with named arguments: arg0, arg1…
@@ -78,7 +95,7 @@ func (s *Service) mediumVar(ctx context.Context, r *record, name string) (any, e
 		out := []mimei.VersionInfo{}
 		for _, v := range h.Versions {
 			out = append(out, mimei.VersionInfo{
-				Ver: label(v), Time: v.Time, Memo: v.Memo, Size: v.Used, Unique: v.Unique, RefID: v.Props[propRefs],
+				Ver: label(v), Time: v.Time, Memo: v.Memo, Size: v.Used, Unique: v.Unique, ID: v.Props[propID], RefID: v.Props[propRefs],
 				Release: v.Number == h.Release, Last: v.Number == h.last().Number,
 			})
 		}
@@ -116,5 +133,5 @@ func (s *Service) localPassport(ctx context.Context, args []string) (any, error)
 		}
 		hours = n
 	}
-	return s.sign(ctx, "root", nil, hours)
+	return s.sign(ctx, rootUser, nil, hours)
 }

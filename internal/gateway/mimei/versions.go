@@ -19,6 +19,7 @@ import (
 const (
 	propVer  = "mimei.ver"
 	propRefs = "mimei.refs"
+	propID   = "mimei.id" // the same in all clusters that have the version
 )
 
 // history is the versions of a medium under the numbers of MiMei, which has no
@@ -156,17 +157,21 @@ const maxMemo = 4096
 
 // backup makes a version.
 func (s *Service) backup(ctx context.Context, h history, memo string, clearRefs bool) (Version, error) {
-	next := strconv.FormatInt(h.next(), 10)
+	return s.take(ctx, h, memo, h.next(), newID(), clearRefs)
+}
+
+// take makes a version with this number and id.
+func (s *Service) take(ctx context.Context, h history, memo string, number int64, id string, clearRefs bool) (Version, error) {
 	refid, err := s.freezeRefs(ctx, h.r.Mid)
 	if err != nil {
 		return Version{}, err
 	}
-	v := Version{Props: map[string]string{propVer: next, propRefs: refid}}
+	v := Version{Props: map[string]string{propVer: strconv.FormatInt(number, 10), propRefs: refid, propID: id}}
 	if v.Number, err = s.backend.Backup(ctx, h.r.name(), memo, v.Props); err != nil {
 		return Version{}, err
 	}
 	_, err = s.change(ctx, h.r.Mid, func(tx *db.Tx, r *record) error {
-		r.Last, r.Parent = h.next(), v.Number
+		r.Last, r.Parent = max(r.Last, number), v.Number
 		if clearRefs {
 			tx.Del(db.Hash, keyRefs(r.Mid))
 		}
@@ -306,20 +311,27 @@ func (s *Service) discard(ctx context.Context, h history) error {
 	if v := h.last(); v != nil {
 		return s.restore(ctx, h.r.Mid, v.Number)
 	}
-	v, err := s.backend.Visit(ctx, h.r.kind(), h.r.name(), 0)
+	return s.clear(ctx, h.r)
+}
+
+// clear makes cur empty.
+func (s *Service) clear(ctx context.Context, r *record) error {
+	v, err := s.visit(ctx, r.kind(), r.name(), 0)
 	if err != nil {
 		return err
 	}
 	defer v.Leave()
 	if v.DB != nil {
 		err = v.DB.Update(ctx, func(tx *db.Tx) error { tx.Clear(); return nil })
-	} else if err = (tree{v.Files}).clear(ctx); err == nil && h.r.Type == mimei.File {
-		err = s.addContent(ctx, h.r)
+	} else if v.Files == nil {
+		_, err = v.far.call(ctx, "Flush", nil)
+	} else if err = (tree{v.Files}).clear(ctx); err == nil && r.Type == mimei.File {
+		err = s.addContent(ctx, r)
 	}
 	if err != nil {
 		return err
 	}
-	return s.note(ctx, func(tx *db.Tx) error { tx.Del(db.Hash, keyRefs(h.r.Mid)); return nil })
+	return s.note(ctx, func(tx *db.Tx) error { tx.Del(db.Hash, keyRefs(r.Mid)); return nil })
 }
 
 // unchanged reports whether cur and its references are what they were at a version.
@@ -336,17 +348,40 @@ func (s *Service) unchanged(ctx context.Context, h history, v Version) (bool, er
 // compare calls fn for what differs between two versions, 0 for cur, until it
 // returns false.
 func (s *Service) compare(ctx context.Context, r *record, from, to uint64, fn func(mimei.Change) bool) error {
-	a, err := s.backend.Visit(ctx, r.kind(), r.name(), from)
+	if from == to {
+		return nil
+	}
+	if from == 0 { // the other way round, as cur may be open elsewhere
+		return s.compare(ctx, r, to, 0, func(c mimei.Change) bool {
+			c.Old, c.New = c.New, c.Old
+			return fn(c)
+		})
+	}
+	a, err := s.visit(ctx, r.kind(), r.name(), from)
 	if err != nil {
 		return err
 	}
 	defer a.Leave()
-	b, err := s.backend.Visit(ctx, r.kind(), r.name(), to)
+	b, err := s.visit(ctx, r.kind(), r.name(), to)
 	if err != nil {
 		return err
 	}
 	defer b.Leave()
-	if a.DB == nil {
+	return s.differ(ctx, r.name(), from, a, b, fn)
+}
+
+// differ is compare for what is open: version from of a medium as a, and b.
+func (s *Service) differ(ctx context.Context, name string, from uint64, a, b *Visit, fn func(mimei.Change) bool) error {
+	if far := b.far; far != nil && b.Files == nil {
+		answer, err := far.do(ctx, question{Op: opDiff, Name: name, To: from})
+		for _, c := range answer.Changes {
+			if !fn(c) {
+				break
+			}
+		}
+		return err
+	}
+	if a.Files != nil {
 		return (&trees{a: tree{a.Files}, b: tree{b.Files}, fn: fn}).compare(ctx, "", rootIno, rootIno)
 	}
 	return db.Diff(ctx, a.DB, b.DB, func(c db.Change) bool {
@@ -418,6 +453,9 @@ func (c calls) MMClone(ctx context.Context, sid, mid, ver, mark string) (string,
 	}
 	if _, err := c.s.record(ctx, r.Mid); err == nil {
 		return "", fail(mimei.ErrExist, "medium %s is there; choose another mark", r.Mid)
+	}
+	if err := c.s.mayCreate(ctx, x); err != nil {
+		return "", err
 	}
 	// The references first: they must be there before what needs them.
 	err = c.s.note(ctx, func(tx *db.Tx) error {

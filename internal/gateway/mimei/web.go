@@ -1,6 +1,7 @@
 package mimei
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -173,8 +174,9 @@ func (s *Service) accept(w http.ResponseWriter, r *http.Request) (*socket, error
 	return &socket{s: s, conn: conn, slots: make(chan struct{}, maxAtOnce)}, nil
 }
 
-// serve reads messages and has each answered, until the client or the service ends.
-func (c *socket) serve(ctx context.Context, kind int, handle func(context.Context, []byte) []byte) {
+// serve reads messages and has each answered in a kind, with 0 in its own, until the client
+// or the service ends.
+func (c *socket) serve(ctx context.Context, answer int, handle func(ctx context.Context, kind int, msg []byte) [][]byte) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer c.s.calls.Done()
 	c.wg.Go(func() { c.ping(ctx) })
@@ -185,27 +187,43 @@ func (c *socket) serve(ctx context.Context, kind int, handle func(context.Contex
 	}()
 	alive := func(string) error { return c.conn.SetReadDeadline(time.Now().Add(silence)) }
 	c.conn.SetPongHandler(alive)
+	last := 0
 	for alive("") == nil {
-		_, msg, err := c.conn.ReadMessage()
+		kind, r, err := c.conn.NextReader()
 		if err != nil {
 			return
 		}
+		msg, err := value.ReadAll(r, last)
+		if err != nil {
+			return
+		}
+		last = len(msg)
 		c.slots <- struct{}{}
+		reply := cmp.Or(answer, kind)
 		c.wg.Go(func() {
 			defer func() { <-c.slots }()
-			if out := handle(ctx, msg); out != nil {
-				c.send(kind, out)
+			if out := handle(ctx, kind, msg); out != nil {
+				c.send(reply, out)
 			}
 		})
 	}
 }
 
-// send writes a message; a client that does not take it is given up.
-func (c *socket) send(kind int, msg []byte) {
+// send writes a message of several parts; a client that does not take it is given up.
+func (c *socket) send(kind int, parts [][]byte) {
 	c.write.Lock()
 	defer c.write.Unlock()
 	_ = c.conn.SetWriteDeadline(time.Now().Add(silence))
-	if err := c.conn.WriteMessage(kind, msg); err != nil {
+	w, err := c.conn.NextWriter(kind)
+	for _, p := range parts {
+		if err == nil {
+			_, err = w.Write(p)
+		}
+	}
+	if err == nil {
+		err = w.Close()
+	}
+	if err != nil {
 		_ = c.conn.Close()
 	}
 }
@@ -229,22 +247,30 @@ func (c *socket) ping(ctx context.Context) {
 }
 
 // serveSocket answers {"id": 1, "call": "Hget", "args": […]} on a WebSocket with
-// {"id": 1, "result": …}, in the order in which calls are done.
+// {"id": 1, "result": …}, in the order in which calls are done. Binary messages are the
+// same as packed values, which is quicker for files.
 func (s *Service) serveSocket(w http.ResponseWriter, r *http.Request) {
 	c, err := s.accept(w, r)
 	if err != nil {
 		return // the client was told
 	}
-	c.serve(r.Context(), websocket.TextMessage, s.message)
+	c.serve(r.Context(), 0, s.message)
 }
 
-func (s *Service) message(ctx context.Context, text []byte) []byte {
+func (s *Service) message(ctx context.Context, kind int, text []byte) [][]byte {
+	read, write := value.Unmarshal, func(x any) ([][]byte, error) {
+		text, err := value.Marshal(x)
+		return [][]byte{text}, err
+	}
+	if kind == websocket.BinaryMessage {
+		read, write = value.Unpack, value.PackParts
+	}
 	var q struct {
 		ID   any
 		Call string
 		Args []any
 	}
-	x, err := value.Unmarshal(text)
+	x, err := read(text)
 	if err == nil {
 		err = value.Assign(&q, x)
 	}
@@ -254,11 +280,11 @@ func (s *Service) message(ctx context.Context, text []byte) []byte {
 	}
 	out := replyOf(result, err)
 	out["id"] = q.ID
-	reply, err := value.Marshal(out)
+	reply, err := write(out)
 	if err != nil {
 		out = replyOf(nil, fmt.Errorf("answer %s: %w", q.Call, err))
 		out["id"] = q.ID
-		reply, _ = value.Marshal(out)
+		reply, _ = write(out)
 	}
 	return reply
 }

@@ -19,15 +19,16 @@ import (
 // carried out is unknown. If its bytes were on the wire at that moment, the
 // connection is given up, so that the caller's memory is free on return.
 type Client struct {
-	addr Address
-	p    proposal
-	nc   net.Conn
-	raw  net.Conn
-	in   input
-	wg   sync.WaitGroup
-	ops  sync.Pool     // free ops; of this client, because its sender may still look at one
-	dead chan struct{} // closed when the connection has failed or was closed
-	once sync.Once
+	addr  Address
+	p     proposal
+	nc    net.Conn
+	raw   net.Conn
+	in    input
+	wg    sync.WaitGroup
+	ops   sync.Pool     // free ops; of this client, because its sender may still look at one
+	dead  chan struct{} // closed when the connection has failed or was closed
+	once  sync.Once
+	unmap sync.Once // gives the loan back
 	// writing holds a value while the sender reads the owners' memory, and for
 	// ever once the connection is dead.
 	writing chan struct{}
@@ -121,6 +122,7 @@ func negotiate(ctx context.Context, uri string, o DialOptions) (addr Address, p 
 		err = ctx.Err()
 	}
 	if err != nil {
+		p.loan.release()
 		raw.Close()
 		return addr, p, nil, d.wrap(ctx, err)
 	}
@@ -226,6 +228,7 @@ func (c *Client) Close() error {
 	}
 	c.fail(closed)
 	c.wg.Wait()
+	c.unmap.Do(c.p.loan.release)
 	return nil
 }
 
@@ -253,7 +256,7 @@ func (c *Client) pieces(n, off, limit int64, each func(at, n int64) error) error
 // ranged sends a request without data for a range of any length.
 func (c *Client) ranged(ctx context.Context, typ, need, flags uint16, off, n int64) error {
 	if c.p.flags&need == 0 {
-		return fmt.Errorf("%s on %v: %w", commandNames[typ], c.addr, atoll.ErrUnsupported)
+		return fmt.Errorf("%s on %v: %w", nameOf(typ), c.addr, atoll.ErrUnsupported)
 	}
 	return c.pieces(n, off, 1<<31, func(at, n int64) error {
 		return c.call(ctx, header{typ: typ, flags: flags, off: uint64(off + at), n: uint32(n)}, nil, nil)
@@ -285,7 +288,7 @@ func (c *Client) call(ctx context.Context, h header, data []byte, wish *statusWi
 	case <-o.done:
 	case <-ctx.Done():
 		if c.abandon(o) {
-			return fmt.Errorf("%s %d+%d on %v: %w", commandNames[h.typ], h.off, h.n, c.addr, ctxError(ctx.Err()))
+			return fmt.Errorf("%s %d+%d on %v: %w", nameOf(h.typ), h.off, h.n, c.addr, ctxError(ctx.Err()))
 		}
 		<-o.done
 	}

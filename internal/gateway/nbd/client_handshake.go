@@ -23,6 +23,8 @@ type DialOptions struct {
 	Contexts []string
 	// NoStructured keeps to simple replies, as the Linux kernel does.
 	NoStructured bool
+	// Share asks a server of the same machine to share memory, for Fetch.
+	Share bool
 	// DialContext replaces the way connections are made, for tests.
 	DialContext func(ctx context.Context, network, addr string) (net.Conn, error)
 }
@@ -38,6 +40,7 @@ type proposal struct {
 	structured bool
 	contexts   map[string]uint32 // the ids of the contexts that were chosen
 	text       string            // description
+	loan       *loan             // memory that the server shares, or nil
 }
 
 // dialer negotiates over one connection.
@@ -124,8 +127,13 @@ func (d *dialer) send(opt uint32, data []byte) error {
 
 // receive reads one reply to opt. An error reply comes back as *ServerError.
 func (d *dialer) receive(opt uint32) (rep uint32, data []byte, err error) {
+	return d.receiveFrom(d.nc, opt)
+}
+
+// receiveFrom is receive by another way to read from the connection.
+func (d *dialer) receiveFrom(r io.Reader, opt uint32) (rep uint32, data []byte, err error) {
 	var h [optReplyBytes]byte
-	if _, err := io.ReadFull(d.nc, h[:]); err != nil {
+	if _, err := io.ReadFull(r, h[:]); err != nil {
 		return 0, nil, err
 	}
 	rep = binary.BigEndian.Uint32(h[12:])
@@ -134,7 +142,7 @@ func (d *dialer) receive(opt uint32) (rep uint32, data []byte, err error) {
 		return 0, nil, fmt.Errorf("malformed reply to option %d: %w", opt, atoll.ErrInvalid)
 	}
 	data = make([]byte, n)
-	if _, err := io.ReadFull(d.nc, data); err != nil {
+	if _, err := io.ReadFull(r, data); err != nil {
 		return 0, nil, err
 	}
 	if rep&repErr != 0 {
@@ -213,7 +221,16 @@ func (d *dialer) choose() (p proposal, err error) {
 			return p, err
 		}
 	}
-	return p, d.goExport(&p)
+	if d.o.Share && p.structured {
+		if p.loan, err = d.borrow(); err != nil {
+			return p, err
+		}
+	}
+	if err = d.goExport(&p); err != nil {
+		p.loan.release()
+		p.loan = nil
+	}
+	return p, err
 }
 
 // setContexts chooses base:allocation and the contexts that the caller wants. A
@@ -244,11 +261,16 @@ func (d *dialer) metaBody(queries []string) []byte {
 
 // ask sends an option that the server may refuse and reports whether it did not.
 func (d *dialer) ask(opt uint32, data []byte, each func(rep uint32, data []byte) error) (bool, error) {
+	return d.askFrom(d.nc, opt, data, each)
+}
+
+// askFrom is ask by another way to read from the connection.
+func (d *dialer) askFrom(r io.Reader, opt uint32, data []byte, each func(rep uint32, data []byte) error) (bool, error) {
 	if err := d.send(opt, data); err != nil {
 		return false, err
 	}
 	for {
-		rep, data, err := d.receive(opt)
+		rep, data, err := d.receiveFrom(r, opt)
 		var refused *ServerError
 		switch {
 		case errors.As(err, &refused):

@@ -94,12 +94,22 @@ func (c *Client) write() error {
 	}
 	c.flat = c.flat[:0]
 	for _, p := range c.slices {
-		c.flat = append(c.flat, p...)
+		if len(p) < directBytes {
+			c.flat = append(c.flat, p...)
+			continue
+		}
+		if _, err := c.nc.Write(c.flat); err != nil {
+			return err
+		}
+		if _, err := c.nc.Write(p); err != nil {
+			return err
+		}
+		c.flat = c.flat[:0]
+	}
+	if len(c.flat) == 0 {
+		return nil
 	}
 	_, err := c.nc.Write(c.flat)
-	if cap(c.flat) > 1<<20 {
-		c.flat = nil
-	}
 	return err
 }
 
@@ -181,7 +191,7 @@ func (c *Client) end(o *op) {
 
 // serverError makes the error of an op.
 func (o *op) serverError(code uint32, text string) error {
-	return newServerError(fmt.Sprintf("%s %d+%d", commandNames[o.h.typ], o.h.off, o.h.n), code, text)
+	return newServerError(fmt.Sprintf("%s %d+%d", nameOf(o.h.typ), o.h.off, o.h.n), code, text)
 }
 
 // receiveSimple takes in a simple reply.
@@ -194,7 +204,7 @@ func (c *Client) receiveSimple(code uint32, cookie uint64) error {
 	case code != 0:
 		o.err = o.serverError(code, "")
 	case o.h.typ == cmdRead && c.p.structured || o.h.typ == cmdBlockStatus:
-		return fmt.Errorf("%w: simple reply to %s", errProtocol, commandNames[o.h.typ])
+		return fmt.Errorf("%w: simple reply to %s", errProtocol, nameOf(o.h.typ))
 	case o.h.typ == cmdRead:
 		if err := c.fillData(o, o.h.off, int(o.h.n)); err != nil {
 			return err
@@ -224,7 +234,7 @@ func (c *Client) receiveChunk(flags, typ uint16, cookie uint64, n uint32) error 
 	case typ&chunkErrBit != 0:
 		err = c.chunkError(o, typ, int(n))
 	default:
-		err = fmt.Errorf("%w: chunk of type %d with %d bytes for %s", errProtocol, typ, n, commandNames[o.h.typ])
+		err = fmt.Errorf("%w: chunk of type %d with %d bytes for %s", errProtocol, typ, n, nameOf(o.h.typ))
 	}
 	if err != nil {
 		return noEOF(err)

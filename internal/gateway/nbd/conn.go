@@ -51,8 +51,7 @@ type conn struct {
 	limit    *qos.Throttle // nil if opened has none
 	readOnly bool
 	contexts []string // the index is the id
-	far      *far     // where opened is, if it is at another server
-	relayed  bool     // the client is another server that relays
+	share    *share   // nil if the client has not asked for one
 
 	// Requests. The holder of the token owns in, workers and err.
 	in       input
@@ -76,11 +75,10 @@ type conn struct {
 		export     string
 		dev        Device
 		tls, gone  bool
-		serving    bool // requests are read, or were
 	}
 	stopped chan struct{} // closed when the stream has ended
 	hurried chan struct{} // takes one wish to end soon
-	ended   chan struct{} // closed when no request runs any more
+	ended   chan struct{} // closed when no request runs any more, nor will
 }
 
 // newConn makes the state of a connection.
@@ -94,9 +92,10 @@ func newConn(s *Server, nc net.Conn) *conn {
 	peer := peerOf(nc)
 	if tc, ok := nc.(*tls.Conn); ok { // the raw one below it can be closed without a word
 		state := tc.ConnectionState()
-		peer.TLS, c.tls, c.relayed, c.raw, c.nc = &state, true, true, newSocket(tc.NetConn()), tc
+		peer.TLS, c.tls, c.raw, c.nc = &state, true, newSocket(tc.NetConn()), tc
 		c.mu.tls = true
 	}
+	peer.Left = c.raw.left
 	if a := nc.RemoteAddr(); a != nil {
 		c.peer = a.Network() + ":" + a.String()
 	}
@@ -115,6 +114,8 @@ func newConn(s *Server, nc net.Conn) *conn {
 // upgrade continues the negotiation over TLS, from scratch (N5).
 func (c *conn) upgrade(tc *tls.Conn) {
 	c.nc, c.tls, c.neg = tc, true, negotiation{}
+	c.share.free()
+	c.share = nil
 	p, _ := PeerOf(c.ctx)
 	state := tc.ConnectionState()
 	p.TLS = &state
@@ -143,9 +144,6 @@ func (c *conn) detach() {
 	if c.opened != nil {
 		c.s.o.Exports.Release(c.opened)
 	}
-	if c.far != nil {
-		_ = c.far.Close()
-	}
 }
 
 // info describes the connection for a console.
@@ -160,11 +158,11 @@ func (c *conn) info() ConnInfo {
 }
 
 // isGone reports whether the client has left while the device was in use. What it sent
-// before may not have been read yet.
+// before may not have been read yet, not even begun to be.
 func (c *conn) isGone(dev Device) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.mu.dev == dev && (c.mu.gone || c.mu.serving && c.raw.left())
+	return c.mu.dev == dev && (c.mu.gone || c.raw.left())
 }
 
 // hurry asks for the end of a connection that is gone and reports whether it
@@ -185,16 +183,10 @@ func (c *conn) hurry(ctx context.Context) bool {
 // transmit serves requests until the client leaves, and returns when none runs
 // any more. The error is nil after a DISC.
 func (c *conn) transmit() error {
-	if c.far != nil {
-		return c.relay()
-	}
 	c.in.init(c.nc)
 	c.lone.init(c.nc, &c.s.waiting)
 	c.out.init(c.nc, &c.inFlight)
 	c.workers = 1
-	c.mu.Lock()
-	c.mu.serving = true // so ended will be closed
-	c.mu.Unlock()
 	c.wg.Go(func() { c.work(true) })
 	<-c.stopped
 	c.mu.Lock()
@@ -307,7 +299,12 @@ func (c *conn) next() (*request, error) {
 		return nil, errEnd
 	}
 	r := newRequest(h)
-	r.code, r.why = c.check(h)
+	if h.typ == cmdShared && c.share != nil {
+		r.code, r.why = c.share.take(r)
+	}
+	if r.code == 0 {
+		r.code, r.why = c.check(r.header)
+	}
 	r.cost = requestCost
 	if r.code == 0 && (h.typ == cmdRead || h.typ == cmdWrite) {
 		r.cost += int64(h.n)

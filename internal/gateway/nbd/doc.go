@@ -26,6 +26,11 @@
 // for what changed since a version. So the backup tools of others read our
 // differences. Versions are exports of their own, read-only.
 //
+// # Clients of the same machine
+//
+// Ours ask for memory that they share with the server (shared.go), and find there
+// what they read, without a copy.
+//
 // # Invariants
 //
 //   - N1: only WRITE carries a payload, and exactly the announced number of

@@ -72,6 +72,9 @@ func (c *conn) check(h header) (code uint32, why string) {
 // run carries out r, makes its reply and notes how long it took.
 func (c *conn) run(r *request) {
 	c.execute(r)
+	if r.busy != nil { // before the client gets its answer
+		r.busy.Store(false)
+	}
 	if r.typ <= cmdWrite && r.n <= inlineBytes && r.code == 0 {
 		c.paces[r.typ].note(time.Since(r.start) <= c.s.quick)
 	}
@@ -135,6 +138,10 @@ func (c *conn) runWrite(r *request, fua bool) error {
 
 // runRead reads and makes the reply in the form that was negotiated.
 func (c *conn) runRead(r *request) {
+	if r.into != nil {
+		c.readShared(r)
+		return
+	}
 	if !c.neg.structured {
 		c.readSimple(r)
 		return

@@ -141,6 +141,8 @@ func (c *conn) option(opt uint32, data []byte) (done bool, err error) {
 		return false, c.reply(opt, repAck, nil)
 	case optListMeta, optSetMeta:
 		return false, c.optionMeta(opt, data)
+	case optShare:
+		return false, c.optionShare(data)
 	}
 	return false, c.replyError(opt, repUnsup, fmt.Sprintf("option %d is not supported", opt))
 }
@@ -226,9 +228,6 @@ func (c *conn) sendInfo(opt uint32, req infoRequest, info Info) error {
 
 // transmissionFlags returns the flags of an export on this connection.
 func (c *conn) transmissionFlags(info Info) uint16 {
-	if c.far != nil {
-		return c.far.flags
-	}
 	flags := uint16(flagsWritable)
 	if info.ReadOnly {
 		flags = flagsReadOnly
@@ -339,13 +338,9 @@ func (c *conn) open(name string) (Info, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.s.o.OpenTimeout)
 	defer cancel()
 	defer c.renewDeadline()
-	dev, info, err := c.openOrRelay(ctx, name)
+	dev, info, err := c.s.o.Exports.Open(ctx, name)
 	if err != nil {
 		return Info{}, err
-	}
-	if dev == nil {
-		c.attach(name, nil, info)
-		return info, nil
 	}
 	if err := c.s.awaitGone(ctx, dev); err != nil {
 		c.s.o.Exports.Release(dev)
@@ -375,11 +370,15 @@ func (c *conn) replyError(opt, rep uint32, text string) error {
 
 // reply sends one reply to an option.
 func (c *conn) reply(opt, rep uint32, data []byte) error {
-	out := make([]byte, 0, optReplyBytes+len(data))
-	out = binary.BigEndian.AppendUint64(out, magicOptReply)
-	out = binary.BigEndian.AppendUint32(out, opt)
-	out = binary.BigEndian.AppendUint32(out, rep)
-	out = binary.BigEndian.AppendUint32(out, uint32(len(data)))
+	out := appendReply(make([]byte, 0, optReplyBytes+len(data)), opt, rep, len(data))
 	_, err := c.nc.Write(append(out, data...))
 	return err
+}
+
+// appendReply appends the header of a reply with n bytes of data.
+func appendReply(p []byte, opt, rep uint32, n int) []byte {
+	p = binary.BigEndian.AppendUint64(p, magicOptReply)
+	p = binary.BigEndian.AppendUint32(p, opt)
+	p = binary.BigEndian.AppendUint32(p, rep)
+	return binary.BigEndian.AppendUint32(p, uint32(n))
 }

@@ -10,6 +10,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
+	"log/slog"
 	"math/big"
 	"net"
 	"os"
@@ -70,6 +71,51 @@ func TestLostConnection(t *testing.T) {
 	if err := c.WriteAt(t.Context(), make([]byte, 10), 0, false); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// A client that sends a write and leaves before the server has begun to read requests
+// counts as lost too: its write does not land after those of the next one (N4).
+func TestLostBeforeRead(t *testing.T) {
+	sh, _ := newShelf("disk", 1<<20)
+	late := &lateLog{reached: make(chan struct{}), free: make(chan struct{})}
+	_, uri := serveUnix(t, sh, "disk", Options{Log: slog.New(late)})
+	w := rawConn(t, uri, bothFlags)
+	w.want(repAck, optGo, nameBody("disk"))
+	<-late.reached // the client has its answer, the server is not yet at its requests
+	w.command(cmdWrite, 0, 4096, 1, []byte{1})
+	w.nc.Close()
+	time.AfterFunc(50*time.Millisecond, func() { close(late.free) })
+	c := dial(t, uri, DialOptions{})
+	if err := c.WriteAt(t.Context(), []byte{2}, 4096, false); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the first connection ends", func() bool { return late.left.Load() })
+	p := make([]byte, 1)
+	if err := c.ReadAt(t.Context(), p, 4096); err != nil || p[0] != 2 {
+		t.Errorf("the newer write is replaced by %d, %v", p[0], err)
+	}
+}
+
+// lateLog holds up the first connection between its negotiation and its requests.
+type lateLog struct {
+	slog.Handler
+	reached, free chan struct{}
+	held, left    atomic.Bool
+}
+
+func (l *lateLog) Enabled(context.Context, slog.Level) bool { return true }
+
+func (l *lateLog) Handle(_ context.Context, r slog.Record) error {
+	switch r.Message {
+	case "client connected":
+		if !l.held.Swap(true) {
+			close(l.reached)
+			<-l.free
+		}
+	case "client left":
+		l.left.Store(true)
+	}
+	return nil
 }
 
 // A device that ignores cancellation keeps the next client out, with an error.

@@ -19,6 +19,14 @@ type Metrics struct {
 // commandNames are the values of the label "op", by command number.
 var commandNames = [cmdCount]string{"read", "write", "disconnect", "flush", "trim", "cache", "zero", "status"}
 
+// nameOf names a command of ours or of the protocol.
+func nameOf(typ uint16) string {
+	if typ == cmdShared {
+		typ = cmdRead
+	}
+	return commandNames[typ]
+}
+
 // NewMetrics makes the metrics and registers them with reg.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{

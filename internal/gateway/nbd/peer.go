@@ -13,6 +13,9 @@ type Peer struct {
 	// TLS is the state of the connection after STARTTLS, with the client's
 	// certificate if it showed one that Options.TLS accepts; nil in plain text.
 	TLS *tls.ConnectionState
+	// Left reports whether it has hung up. What it wanted is not to be begun anew then: it
+	// may have come again elsewhere, and written something else.
+	Left func() bool
 }
 
 type peerKey struct{}

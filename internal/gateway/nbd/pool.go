@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
+
+	"github.com/atollstore/atoll/internal/host"
 )
 
 // Pool spreads requests over several connections to one export. All methods may
@@ -52,6 +54,11 @@ func (p *Pool) Features() Features { return p.clients[0].Features() }
 // ReadAt is as of Client.
 func (p *Pool) ReadAt(ctx context.Context, b []byte, off int64) error {
 	return p.pick().ReadAt(ctx, b, off)
+}
+
+// Fetch is as of Client.
+func (p *Pool) Fetch(ctx context.Context, off int64, n int) (*host.Buffer, error) {
+	return p.pick().Fetch(ctx, off, n)
 }
 
 // WriteAt is as of Client.

@@ -24,6 +24,8 @@ type request struct {
 	cost   int64
 	start  time.Time
 	bufs   []*host.Buffer // the payload, in or out
+	into   []byte         // where a read into shared memory goes, or nil
+	busy   *atomic.Bool   // of that place
 	heads  []byte         // memory of the reply's headers
 	out    [][]byte       // the reply
 	next   *request
@@ -71,6 +73,7 @@ func (r *request) free() {
 	clear(r.out)
 	r.bufs, r.out, r.heads, r.runs = r.bufs[:0], r.out[:0], r.heads[:0], r.runs[:0]
 	r.code, r.why, r.failed, r.next = 0, "", false, nil
+	r.into, r.busy = nil, nil
 	if cap(r.heads) > 64<<10 || cap(r.runs) > 4096 {
 		return // grown by a long answer; not worth keeping
 	}

@@ -31,7 +31,7 @@ const (
 // Options configures a server. Listeners and Exports are required.
 type Options struct {
 	// Listeners are closed by Close. A connection that is a *tls.Conn already is that of
-	// another server, which relays a client's.
+	// another server, on behalf of its clients.
 	Listeners []net.Listener
 	Exports   Exports
 	// TLS is the server's certificate and which client certificates it takes.
@@ -75,6 +75,7 @@ type Server struct {
 	nextID   atomic.Uint64
 
 	quick     time.Duration // quickTime, but for tests
+	shares    atomic.Int32  // connections that share memory (shared.go)
 	waiting   atomic.Int32  // connections whose thread waits for a request (lone.go)
 	watching  atomic.Bool   // the watchdog is awake (inline.go)
 	wakeWatch chan struct{} // wakes it
@@ -147,6 +148,7 @@ func (s *Server) ServeConn(nc net.Conn) {
 	c := newConn(s, nc)
 	defer c.raw.free()
 	defer c.cancel()
+	defer func() { c.share.free() }()
 	if !s.enter(c) {
 		return
 	}
@@ -155,6 +157,7 @@ func (s *Server) ServeConn(nc net.Conn) {
 	defer s.leave(c)
 	defer c.detach()
 	if err := c.negotiate(); err != nil {
+		close(c.ended)
 		if !errors.Is(err, errEnd) {
 			s.o.Log.Debug("negotiation ended", "peer", c.peer, "err", err)
 		}
@@ -219,6 +222,18 @@ func (s *Server) Disconnect(id uint64) bool {
 		}
 	}
 	return false
+}
+
+// Drop ends all connections that use a device, as Disconnect does.
+func (s *Server) Drop(dev Device) {
+	for _, c := range s.list() {
+		c.mu.Lock()
+		uses := c.mu.dev == dev
+		c.mu.Unlock()
+		if uses {
+			_ = c.raw.Close() // it is gone in any case
+		}
+	}
 }
 
 // list copies the set of connections.

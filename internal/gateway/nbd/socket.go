@@ -141,6 +141,13 @@ func (s *socket) Close() error {
 	return nil
 }
 
+// Ended reports whether this side has closed it.
+func (s *socket) Ended() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.closed
+}
+
 // free closes it for good. Nobody reads any more; who sends still gets an error.
 func (s *socket) free() {
 	_ = s.Close()

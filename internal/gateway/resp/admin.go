@@ -32,7 +32,6 @@ func serverCommands() []command {
 		{"dbsize", 1, read, 0, 0, 0, (*conn).dbsize},
 		{"flushdb", -1, write, 0, 0, 0, (*conn).flushdb},
 		{"flushall", -1, admin, 0, 0, 0, (*conn).flushall},
-		{"function", -2, 0, 0, 0, 0, (*conn).function},
 		{"multi", 1, now, 0, 0, 0, (*conn).multiStart},
 		{"exec", 1, now, 0, 0, 0, (*conn).exec},
 		{"discard", 1, now, 0, 0, 0, (*conn).discard},
@@ -246,12 +245,14 @@ func (c *conn) selectDB(_ *db.Tx, a [][]byte) {
 		if errors.As(err, &there) {
 			err = nil // the next command goes there
 		}
+		if err == nil {
+			s.hand(user, name, o)
+		}
 		return func() {
 			if err != nil {
 				c.err(err)
 				return
 			}
-			s.keep(user, name, o)
 			c.leaveFar()
 			c.db, c.dbName = nil, name
 			c.ok()
@@ -498,7 +499,7 @@ func defaultConfig(maxClients int) map[string]string {
 		"maxmemory": "0", "maxmemory-policy": "noeviction", "maxmemory-samples": "5", "notify-keyspace-events": "",
 		"hash-max-listpack-entries": "512", "hash-max-listpack-value": "64", "hash-max-ziplist-entries": "512", "hash-max-ziplist-value": "64",
 		"list-max-listpack-size": "-2", "list-max-ziplist-size": "-2", "list-compress-depth": "0", "set-max-intset-entries": "512",
-		"zset-max-listpack-entries": "128", "zset-max-listpack-value": "64", "zset-max-ziplist-entries": "128", "zset-max-ziplist-value": "64",
+		"stream-node-max-entries": "100", "stream-node-max-bytes": "4096", "zset-max-listpack-entries": "128", "zset-max-listpack-value": "64", "zset-max-ziplist-entries": "128", "zset-max-ziplist-value": "64",
 		"proto-max-bulk-len": strconv.Itoa(maxBulk), "client-query-buffer-limit": strconv.Itoa(maxRequest), "sanitize-dump-payload": "no",
 		"lua-time-limit": "5000", "busy-reply-threshold": "5000", "min-slaves-to-write": "0", "min-slaves-max-lag": "10", "min-replicas-to-write": "0",
 		"slowlog-log-slower-than": "10000", "slowlog-max-len": "128", "latency-monitor-threshold": "0", "activerehashing": "yes", "hz": "10",
@@ -694,7 +695,13 @@ func (cmd *command) keys(a [][]byte) (keys [][]byte) {
 		}
 	case "lmpop", "zmpop", "sintercard", "zunion", "zinter", "zdiff", "zintercard":
 		at = 1
-	case "blmpop", "bzmpop", "zunionstore", "zinterstore", "zdiffstore":
+	case "xread", "xreadgroup":
+		for i := 1; i < len(a); i++ {
+			if is(a[i], "streams") {
+				return a[i+1 : i+1+(len(a)-i-1)/2]
+			}
+		}
+	case "eval", "evalsha", "eval_ro", "evalsha_ro", "fcall", "fcall_ro", "blmpop", "bzmpop", "zunionstore", "zinterstore", "zdiffstore":
 		at = 2
 	}
 	if at > 0 {
@@ -840,6 +847,9 @@ func (c *conn) flushall(_ *db.Tx, a [][]byte) {
 		for i := range databases {
 			name := "db" + strconv.Itoa(i)
 			o, err := s.open(user, name, false)
+			if err == nil {
+				defer o.leave()
+			}
 			var there *Elsewhere
 			if errors.As(err, &there) && !relayed {
 				err = there.flush(ctx, guest{user, name, 2})
@@ -850,9 +860,6 @@ func (c *conn) flushall(_ *db.Tx, a [][]byte) {
 			if err != nil && failed == nil {
 				failed = err
 			}
-			if err == nil {
-				o.leave()
-			}
 		}
 		return func() {
 			if failed != nil {
@@ -862,17 +869,6 @@ func (c *conn) flushall(_ *db.Tx, a [][]byte) {
 			c.ok()
 		}
 	})
-}
-
-func (c *conn) function(_ *db.Tx, a [][]byte) {
-	switch {
-	case is(a[1], "flush"):
-		c.ok() // there are none
-	case is(a[1], "list"):
-		c.array(0)
-	default:
-		c.fail("ERR functions are not supported by Atoll")
-	}
 }
 
 // waitCopies answers WAIT. All copies have what was answered before.

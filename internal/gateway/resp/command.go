@@ -123,15 +123,15 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	}
 	c.db.used = c.l.now
 	d := c.db.DB
+	if c.full(cmd) {
+		return
+	}
 	tx := c.l.tryTurn(d)
-	if tx == nil { // a version is taken, or a long change made
+	if tx == nil {
 		for i := range a {
 			a[i] = bytes.Clone(a[i])
 		}
-		c.leaveFor(func() func() {
-			d.Enter().Leave()
-			return func() { c.call(cmd, a) }
-		})
+		c.awaitTurn(d, func() { c.call(cmd, a) })
 		return
 	}
 	c.uses(d)
@@ -142,6 +142,15 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	if c.l.at != nil && c.l.blocked[c.l.at] != nil {
 		c.l.serve(c.l.at)
 	}
+}
+
+// awaitTurn runs again when a database's turn may be had: a version is taken of it, a long
+// change made, or it is closed, which again is to find out.
+func (c *conn) awaitTurn(d *db.DB, again func()) {
+	c.leaveFor(func() func() {
+		d.Enter().Leave()
+		return again
+	})
 }
 
 // opened is a database that the loop knows.
@@ -163,9 +172,22 @@ func (s *Server) keep(user, name string, o opened) {
 	}
 	key := s.key(user, name)
 	if old := s.dbs[key]; old != nil {
+		for _, c := range s.l.conns {
+			if c.db == old {
+				c.db = &o
+			}
+		}
 		old.leave()
 	}
 	s.dbs[key] = &o
+}
+
+// hand is keep for other goroutines than the loop. Whoever asked for the database may be
+// gone; it is let go of when nobody has used it for a while.
+func (s *Server) hand(user, name string, o opened) {
+	if o.DB != nil && !s.l.post(func() { s.keep(user, name, o) }) {
+		o.leave()
+	}
 }
 
 func (o *opened) leave() {
@@ -226,11 +248,16 @@ func (c *conn) use(change bool, again func(), a [][]byte) bool {
 	}
 	c.leaveFar()
 	c.await(c.dbName, change, again, func(err error) {
-		if errors.As(err, new(*Elsewhere)) && !c.relayed { // once is enough
+		there := errors.As(err, new(*Elsewhere))
+		switch {
+		case there && !c.relayed:
 			c.goFar(change, again)
-			return
+		case there, c.relayed && errors.Is(err, atoll.ErrClosed): // the other server is to look for it
+			c.fail(movedOn)
+			c.leave()
+		default:
+			c.err(err)
 		}
-		c.err(err)
 	})
 	return false
 }
@@ -243,6 +270,9 @@ func (c *conn) goFar(change bool, again func()) {
 	c.endFar = end
 	c.leaveFor(func() func() {
 		o, f, err := s.openAnywhere(life, g, change)
+		if err == nil && f == nil {
+			s.hand(g.User, g.DB, o)
+		}
 		return func() {
 			if err != nil {
 				c.err(err)
@@ -250,8 +280,6 @@ func (c *conn) goFar(change bool, again func()) {
 			}
 			if c.far = f; f != nil {
 				c.db = nil
-			} else {
-				s.keep(g.User, g.DB, o)
 			}
 			again()
 		}
@@ -280,12 +308,10 @@ func (c *conn) await(name string, create bool, again func(), fail func(error)) {
 			defer close(o.done) // those who wait come after the post
 			d, err := s.open(user, name, create)
 			o.err = err
-			c.l.post(func() {
-				delete(s.opening, key)
-				if err == nil {
-					s.keep(user, name, d)
-				}
-			})
+			if err == nil {
+				s.hand(user, name, d)
+			}
+			c.l.post(func() { delete(s.opening, key) })
 		})
 	}
 	c.leaveFor(func() func() {
@@ -301,6 +327,22 @@ func (c *conn) await(name string, create bool, again func(), fail func(error)) {
 			again()
 		}
 	})
+}
+
+// full refuses what may take room when the database has none left.
+func (c *conn) full(cmd *command) bool {
+	if cmd.flags&write == 0 || !c.db.DB.Full() {
+		return false
+	}
+	switch cmd.name {
+	case "eval", "evalsha", "fcall": // each command of the script is looked at
+		return false
+	case "del", "unlink", "getdel", "flushdb", "flushall", "expire", "pexpire", "expireat", "pexpireat", "lpop", "rpop", "lrem", "ltrim",
+		"spop", "srem", "hdel", "zrem", "zpopmin", "zpopmax", "zremrangebyrank", "zremrangebyscore", "zremrangebylex", "xdel", "xtrim", "xack":
+		return false
+	}
+	c.err(atoll.ErrNoSpace)
+	return true
 }
 
 func (c *conn) readOnly() {
@@ -343,9 +385,6 @@ func number(s string) int {
 }
 
 // unsupported lists what Redis has and we have not, to say so.
-const unsupported = " eval evalsha eval_ro evalsha_ro script fcall fcall_ro " +
-	"xadd xlen xrange xrevrange xread xreadgroup xgroup xack xclaim xautoclaim xpending xdel xtrim xinfo xsetid " +
-	"geoadd geodist geohash geopos georadius georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore " +
-	"pfadd pfcount pfmerge pfdebug pfselftest " +
+const unsupported = " pfdebug pfselftest " +
 	"cluster asking readonly readwrite migrate restore-asking replicaof slaveof psync sync replconf role failover " +
 	"module swapdb monitor bgrewriteaof acl "

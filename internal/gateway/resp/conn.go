@@ -44,6 +44,8 @@ type conn struct {
 	closed bool
 	// leaving closes the connection when all replies are sent.
 	leaving bool
+	// fetched says that what the requests in the buffer need was read from the disk.
+	fetched bool
 
 	proto   int
 	name    string
@@ -130,9 +132,16 @@ func (c *conn) feed(data []byte) bool {
 		p.rest = append(p.rest, data...)
 		data = p.rest
 	}
+	if !c.fetched && c.fetch(data) {
+		if !own {
+			p.rest = append(p.rest, data...)
+		}
+		return true
+	}
+	c.fetched = false
 	for len(data) > 0 && !c.stopped() {
 		args, n, err := p.next(data)
-		if err != nil && c.far != nil && c.far.replies > 0 { // the replies come first
+		if err != nil && c.far != nil && len(c.far.starts) > 0 { // the replies come first
 			if err != errMore {
 				p.pos, p.left = 0, 0
 			}
@@ -151,7 +160,7 @@ func (c *conn) feed(data []byte) bool {
 			return false
 		}
 		if len(args) > 0 {
-			if c.far != nil && c.far.replies > 0 && !c.passes(args) {
+			if c.far != nil && len(c.far.starts) > 0 && !c.passes(args) {
 				break // it comes after their replies
 			}
 			c.run(args)

@@ -9,9 +9,9 @@
 // sends the replies, one write for each connection. That is what Redis does with
 // appendfsync always, and keeps the work for a command small.
 //
-// What would keep the others waiting (opening a database, checking a password)
-// happens in goroutines of its own, while the connection is *away*: its further
-// commands wait in its buffer. When a database takes long to make a round durable,
+// What would keep the others waiting (opening a database, checking a password, reading
+// from a disk what the next requests ask for) happens in goroutines of its own, while the
+// connection is *away*: its further commands wait in its buffer. When a database takes long to make a round durable,
 // because a node died for instance, the round is *parted* from the loop: another
 // goroutine becomes the loop, and the connections of the round are away until it
 // is done.
@@ -29,6 +29,5 @@
 //
 // # What it does not do
 //
-// Scripts, functions, streams, geo and HyperLogLog commands, clusters and
-// replication; these answer with an error that says so.
+// Clusters and replication; these answer with an error that says so.
 package resp

@@ -20,6 +20,7 @@ import (
 //	        = length:varint name length:varint value of a hash
 //	        = length:varint name                     of a set
 //	        = length:varint name score:8             of a sorted set
+//	        = length:varint part                     of a stream, see dumpstream.go
 const (
 	dumpMagic   = "ATKV"
 	dumpVersion = 1
@@ -45,6 +46,8 @@ func pack(tx *db.Tx, split bool, key []byte) []byte {
 		put(v)
 	case db.List:
 		tx.Range(key, 0, -1, func(v db.Value) bool { put(v); return true })
+	case db.Stream:
+		packStream(tx, key, put)
 	default:
 		tx.Each(kind, key, db.Bound{}, db.Bound{}, false, func(name []byte, v db.Value) bool {
 			put(name)
@@ -72,7 +75,7 @@ func unpack(split bool, p []byte) (kind db.Kind, put func(tx *db.Tx, key []byte)
 		return db.None, nil
 	}
 	kind = db.Kind(p[5])
-	if kind == db.None || kind > db.ZSet || kind == db.ZSet && (p[6] == 1) != split {
+	if kind == db.None || kind > db.Stream || kind == db.ZSet && (p[6] == 1) != split {
 		return db.None, nil
 	}
 	var names [][]byte
@@ -108,6 +111,10 @@ func unpack(split bool, p []byte) (kind db.Kind, put func(tx *db.Tx, key []byte)
 			return db.None, nil
 		}
 		names, vals = append(names, name), append(vals, v)
+	}
+	if kind == db.Stream {
+		put := unpackStream(names)
+		return kind, put
 	}
 	if len(names) == 0 || kind == db.String && len(names) != 1 {
 		return db.None, nil
@@ -285,8 +292,8 @@ func (c *conn) transfer(tx *db.Tx, from, to []byte, name string, replace, away b
 		if err == nil && done && away { // it is there twice for a moment, but never lost
 			err = source.Update(ctx, func(tx *db.Tx) error { tx.Del(db.None, from); return nil })
 		}
+		s.hand(user, name, o)
 		return func() {
-			s.keep(user, name, o)
 			if err != nil {
 				c.err(err)
 				return

@@ -11,6 +11,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -38,8 +39,15 @@ func (e *Elsewhere) Error() string {
 // Unwrap returns the kind of the error.
 func (e *Elsewhere) Unwrap() error { return atoll.ErrFenced }
 
-// farPause is between tries to find the server that has a database open.
-const farPause = 200 * time.Millisecond
+const (
+	// farPause is between the first tries to find the server that has a database open,
+	// and farPauseMax between later ones.
+	farPause    = 20 * time.Millisecond
+	farPauseMax = 200 * time.Millisecond
+	// movedOn is how a command for another server is answered when the database is not
+	// there any more. Neither it nor what came after it was done, and the session ends.
+	movedOn = "MOVEDON the database is not here any more"
+)
 
 // guest is the line of JSON with which another server begins a connection for a client.
 type guest struct {
@@ -55,8 +63,10 @@ type far struct {
 	r  *bufio.Reader
 
 	request  []byte
-	replies  int // that request leads to
-	skip     int // of them, those at the beginning that nobody wants
+	starts   []int  // where each command begins in request; each leads to a reply
+	skip     int    // of the replies, those at the beginning that nobody wants
+	multi    *multi // the transaction with which request begins, up to EXEC; nil if with none
+	watched  bool   // keys were watched for it there
 	mute     bool
 	blocking bool // it may wait for other clients
 	watching bool // keys are watched there
@@ -67,7 +77,7 @@ type far struct {
 func (s *Server) openAnywhere(life context.Context, g guest, create bool) (o opened, f *far, err error) {
 	ctx, cancel := context.WithTimeout(life, syncLimit)
 	defer cancel()
-	for {
+	for pause := farPause; ; pause = min(2*pause, farPauseMax) {
 		o, err = s.open(g.User, g.DB, create)
 		var there *Elsewhere
 		if !errors.As(err, &there) {
@@ -78,7 +88,7 @@ func (s *Server) openAnywhere(life context.Context, g guest, create bool) (o ope
 			return o, f, nil
 		}
 		select {
-		case <-time.After(farPause):
+		case <-time.After(pause):
 		case <-ctx.Done():
 			return o, nil, fmt.Errorf("%v: %w", err, atoll.ErrUnavailable)
 		}
@@ -135,6 +145,11 @@ func (c *conn) passes(a [][]byte) bool {
 // forward has the other server run a command, when sendFar is called.
 func (c *conn) forward(cmd *command, a [][]byte) {
 	f := c.far
+	if strings.HasPrefix(cmd.name, "evalsha") {
+		if s := c.l.s.scripts.bySum[string(bytes.ToLower(a[1]))]; s != nil { // the other server may not know it
+			a = append([][]byte{[]byte(strings.Replace(cmd.name, "sha", "", 1)), []byte(s.text)}, a[2:]...)
+		}
+	}
 	f.add(a)
 	f.blocking = f.blocking || cmd.flags&blocking != 0
 	f.watching = f.watching || cmd.name == "watch"
@@ -142,8 +157,8 @@ func (c *conn) forward(cmd *command, a [][]byte) {
 }
 
 func (f *far) add(a [][]byte) {
+	f.starts = append(f.starts, len(f.request))
 	f.request = appendRequest(f.request, a...)
-	f.replies++
 }
 
 func appendRequest(p []byte, a ...[]byte) []byte {
@@ -175,7 +190,7 @@ func (c *conn) execFar() {
 	for _, q := range m.list {
 		f.add(q.a)
 	}
-	f.skip = f.replies
+	f.skip, f.multi, f.watched = len(f.starts), m, f.watching
 	f.add([][]byte{[]byte("EXEC")})
 	f.watching = false
 }
@@ -184,40 +199,52 @@ func (c *conn) execFar() {
 // wait for their replies.
 func (c *conn) sendFar() {
 	f := c.far
-	if f == nil || f.replies == 0 || c.away || c.closed || c.leaving {
+	if f == nil || len(f.starts) == 0 || c.away || c.closed || c.leaving {
 		return
 	}
 	c.leaveFor(func() func() {
 		if f.over() { // nothing was sent
-			return func() { c.takeBack(f) }
+			return func() { c.takeBack(f, 0) }
 		}
-		out, err := f.ask()
+		out, done, err := f.ask()
 		return func() {
 			if !f.mute {
 				c.out = append(c.out, out...)
 			}
-			f.request, f.replies, f.skip, f.blocking = f.request[:0], 0, 0, false
 			switch {
 			case err != nil:
 				c.err(fmt.Errorf("it is not known whether this was done: %w", err))
 				c.leave()
-			case bytes.Contains(out, []byte("-TRYAGAIN ")): // it has moved on
-				c.leaveFar()
+			case done < len(f.starts): // it has moved on
+				c.takeBack(f, done)
+			default:
+				f.request, f.starts, f.skip, f.blocking, f.multi = f.request[:0], f.starts[:0], 0, false, nil
 			}
 		}
 	})
 }
 
-// takeBack has the commands that gathered for a session run anew, where the database is
-// now.
-func (c *conn) takeBack(f *far) {
+// takeBack has the commands that gathered for a session run where the database is now,
+// but for those at the beginning that are done.
+func (c *conn) takeBack(f *far, done int) {
 	c.leaveFar()
-	if f.skip > 0 { // of a transaction
-		c.err(fmt.Errorf("run a transaction: %w", atoll.ErrFenced))
-		return
+	m := f.multi
+	if m != nil && done > f.skip {
+		m = nil
+	} else if m != nil { // all of it
+		done = f.skip + 1
 	}
-	p := &c.parser
-	p.rest, p.pos, p.left = append(f.request, p.rest...), 0, 0
+	if done < len(f.starts) {
+		p := &c.parser
+		p.rest, p.pos, p.left = append(f.request[f.starts[done]:], p.rest...), 0, 0
+	}
+	if m != nil {
+		if f.watched { // nobody knows what has happened to these keys
+			c.watched = append(c.watched, watch{})
+		}
+		c.multi = m
+		c.exec(nil, nil)
+	}
 }
 
 // over reports whether the other server has ended the session, which is all that it says
@@ -241,8 +268,9 @@ func (f *far) over() (over bool) {
 	return over || err != nil
 }
 
-// ask sends what has gathered and returns the replies, on an error those that came.
-func (f *far) ask() (out []byte, err error) {
+// ask sends what has gathered and returns the replies, on an error those that came. done is
+// how many commands were carried out: not all when the database is not there any more.
+func (f *far) ask() (out []byte, done int, err error) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { // at the same time, as the other side may want its replies to be taken first
@@ -250,17 +278,25 @@ func (f *far) ask() (out []byte, err error) {
 			_ = f.nc.Close() // which the reader notices
 		}
 	})
-	for i := range f.replies {
+	for i := range f.starts {
 		if i == f.skip {
 			out = out[:0]
 		}
-		n := len(out)
+		from := len(out)
+		n := from // what is for the client
+		if i < f.skip {
+			n = 0
+		}
 		if out, err = appendReply(out, f.r); err != nil {
 			_ = f.nc.Close()
-			return out[:n], fmt.Errorf("the server that has the database open: %v: %w", err, atoll.ErrUnreachable)
+			return out[:n], i, fmt.Errorf("the server that has the database open: %v: %w", err, atoll.ErrUnreachable)
+		}
+		if bytes.HasPrefix(out[from:], []byte("-"+movedOn)) {
+			_ = f.nc.Close()
+			return out[:n], i, nil
 		}
 	}
-	return out, nil
+	return out, len(f.starts), nil
 }
 
 // appendReply appends the next reply as it is.
@@ -305,7 +341,10 @@ func (e *Elsewhere) flush(ctx context.Context, g guest) error {
 	defer f.nc.Close()
 	defer context.AfterFunc(ctx, func() { _ = f.nc.Close() })()
 	f.add([][]byte{[]byte("FLUSHDB")})
-	out, err := f.ask()
+	out, done, err := f.ask()
+	if err == nil && done == 0 {
+		return fmt.Errorf("clear a database: %w", atoll.ErrFenced)
+	}
 	if err == nil && out[0] == '-' {
 		err = fmt.Errorf("%s: %w", bytes.TrimSpace(out[1:]), atoll.ErrUnavailable)
 	}

@@ -61,7 +61,7 @@ func (c *conn) hsetnx(tx *db.Tx, a [][]byte) {
 }
 
 func (c *conn) hget(tx *db.Tx, a [][]byte) {
-	v, err := tx.HGet(a[1], a[2])
+	v, err := tx.HLook(a[1], a[2])
 	if err != nil {
 		c.err(err)
 		return
@@ -76,7 +76,7 @@ func (c *conn) hmget(tx *db.Tx, a [][]byte) {
 	}
 	c.array(len(a) - 2)
 	for _, field := range a[2:] {
-		v, _ := tx.HGet(a[1], field)
+		v, _ := tx.HLook(a[1], field)
 		c.value(v)
 	}
 }
@@ -121,7 +121,7 @@ func (c *conn) hstrlen(tx *db.Tx, a [][]byte) {
 }
 
 func (c *conn) hexists(tx *db.Tx, a [][]byte) {
-	v, err := tx.HGet(a[1], a[2])
+	v, err := tx.HLook(a[1], a[2])
 	if err != nil {
 		c.err(err)
 		return

@@ -173,7 +173,7 @@ func (c *conn) scanArgs(cursor []byte, a [][]byte, types bool) (o scanArgs, ok b
 			}
 		case is(a[i], "type") && types:
 			o.only = true
-			for k := db.String; k <= db.ZSet; k++ {
+			for k := db.String; k <= db.Stream; k++ {
 				if is(a[i+1], k.String()) {
 					o.kind = k
 				}

@@ -82,9 +82,10 @@ func newLoop(s *Server) (*loop, error) {
 	return l, nil
 }
 
-// post runs fn in the loop, soon. After the loop's end it is dropped.
-func (l *loop) post(fn func()) {
+// post runs fn in the loop, soon. It returns false if the loop has ended.
+func (l *loop) post(fn func()) bool {
 	l.posted.Lock()
+	defer l.posted.Unlock()
 	first := len(l.posted.list) == 0 && !l.posted.done
 	if !l.posted.done {
 		l.posted.list = append(l.posted.list, fn)
@@ -94,7 +95,7 @@ func (l *loop) post(fn func()) {
 		binary.NativeEndian.PutUint64(one[:], 1)
 		unix.Write(l.wake, one[:])
 	}
-	l.posted.Unlock()
+	return !l.posted.done
 }
 
 // lead is the loop, until it ends or a round is parted from it.
@@ -155,22 +156,32 @@ func (l *loop) reap() {
 
 // end closes everything.
 func (l *loop) end() {
-	l.reaper.Stop()
 	for _, on := range l.blocked {
 		close(on.quit)
 	}
+	l.posted.Lock()
+	l.posted.done = true
+	unix.Close(l.wake)
+	last := l.posted.list
+	l.posted.Unlock()
+	closeAll := func() {
+		for _, c := range l.conns {
+			c.close()
+		}
+	}
+	closeAll()
+	for _, fn := range last { // some bring clients, or databases that were opened
+		fn()
+	}
+	closeAll()
+	l.leave()
 	for _, o := range l.s.dbs {
 		o.leave()
 	}
 	clear(l.s.dbs)
-	for _, c := range l.conns {
-		c.close()
-	}
+	l.s.scripts.flush()
 	l.timer.Stop()
-	l.posted.Lock()
-	l.posted.done, l.posted.list = true, nil
-	unix.Close(l.wake)
-	l.posted.Unlock()
+	l.reaper.Stop()
 	unix.Close(l.epoll)
 }
 
@@ -185,17 +196,37 @@ func (l *loop) turn(d *db.DB) *db.Tx {
 	return l.tx
 }
 
-// tryTurn is turn, but returns nil if the database's turn is not free.
+// tryTurn is turn, but returns nil if the database's turn is not free, or was the last.
 func (l *loop) tryTurn(d *db.DB) *db.Tx {
 	if l.at != d {
 		l.leave()
-		if l.tx = d.TryEnter(); l.tx != nil {
+		if l.tx = d.TryEnter(); l.tx != nil && d.Err() != nil {
+			l.tx.Leave()
+			l.tx = nil
+		}
+		if l.tx != nil {
 			l.at = d
 		}
 		return l.tx
 	}
 	l.tx.Unit()
 	return l.tx
+}
+
+// enter is turn for a database that may just have been closed: false if it was.
+func (l *loop) enter(d *db.DB) bool {
+	if l.at == d {
+		l.tx.Unit()
+		return true
+	}
+	l.leave()
+	tx := d.Enter()
+	if d.Err() != nil {
+		tx.Leave()
+		return false
+	}
+	l.at, l.tx = d, tx
+	return true
 }
 
 // leave ends the turn, if there is one, and notes what the round's replies wait for.

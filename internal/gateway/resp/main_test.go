@@ -50,6 +50,19 @@ func (s *shelf) open(_ context.Context, user, name string, create bool) (resp.Da
 	return resp.Database{DB: d, Writer: user != "guest", Leave: leave}, nil
 }
 
+// get returns a database that is there, and put lays one there.
+func (s *shelf) get(name string) *db.DB {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.dbs[name]
+}
+
+func (s *shelf) put(name string, d *db.DB) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dbs[name] = d
+}
+
 // start serves a shelf on loopback, and on more listeners, until the test ends, which then
 // checks that all databases are consistent and were given back.
 func start(t testing.TB, o resp.Options, more ...net.Listener) (addr string, s *shelf) {
@@ -80,22 +93,27 @@ func start(t testing.TB, o resp.Options, more ...net.Listener) (addr string, s *
 				t.Error(err)
 			}
 		}
-		if s.held != 0 {
-			t.Errorf("%d databases were not given back", s.held)
-		}
-		for name, d := range s.dbs {
-			if d.Err() != nil {
-				continue
-			}
-			if err := d.Check(context.Background()); err != nil {
-				t.Errorf("%s: %v", name, err)
-			}
-			if err := d.Close(context.Background()); err != nil {
-				t.Errorf("%s: %v", name, err)
-			}
-		}
+		s.close()
 	})
 	return ln.Addr().String(), s
+}
+
+// close looks whether all databases were given back and are consistent.
+func (s *shelf) close() {
+	if s.held != 0 {
+		s.t.Errorf("%d databases were not given back", s.held)
+	}
+	for name, d := range s.dbs {
+		if d.Err() != nil {
+			continue
+		}
+		if err := d.Check(context.Background()); err != nil {
+			s.t.Errorf("%s: %v", name, err)
+		}
+		if err := d.Close(context.Background()); err != nil {
+			s.t.Errorf("%s: %v", name, err)
+		}
+	}
 }
 
 // client speaks the protocol plainly.

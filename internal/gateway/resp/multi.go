@@ -2,6 +2,7 @@ package resp
 
 import (
 	"bytes"
+	"slices"
 	"strconv"
 	"time"
 
@@ -122,6 +123,10 @@ func (c *conn) exec(_ *db.Tx, a [][]byte) {
 	if !c.openSelected(func() { c.exec(nil, a) }) {
 		return
 	}
+	if need != 0 && c.l.tryTurn(c.db.DB) == nil {
+		c.awaitTurn(c.db.DB, func() { c.exec(nil, a) })
+		return
+	}
 	defer func() { c.multi, c.watched = nil, nil }()
 	for _, w := range c.watched {
 		if w.db == nil || w.db.Err() != nil || c.l.turn(w.db).Version(db.None, []byte(w.key)) != w.version {
@@ -138,6 +143,9 @@ func (c *conn) exec(_ *db.Tx, a [][]byte) {
 		var tx *db.Tx
 		if q.cmd.flags&(read|write) != 0 {
 			if !c.use(q.cmd.flags&write != 0, nil, nil) {
+				continue
+			}
+			if c.full(q.cmd) {
 				continue
 			}
 			d := c.db.DB
@@ -188,6 +196,7 @@ type wanted struct {
 	kind  db.Kind
 	try   func(tx *db.Tx) bool // answers if it can
 	none  func()               // answers that there was nothing
+	again func()               // begins anew
 	timer *time.Timer
 }
 
@@ -203,10 +212,14 @@ type waiting struct {
 // block tries at once, and if there is nothing waits until one of the keys changes
 // or the time is over. a are the arguments, which are kept.
 func (c *conn) block(tx *db.Tx, a, keys [][]byte, timeout []byte, kind db.Kind, try func(*db.Tx) bool, none func()) {
-	wait, ok := c.timeout(timeout)
-	if !ok {
-		return
+	if wait, ok := c.timeout(timeout); ok {
+		at := slices.IndexFunc(a, func(p []byte) bool { return len(p) > 0 && &p[0] == &timeout[0] })
+		c.blockFor(tx, a, keys, wait, at, kind, try, none)
 	}
+}
+
+// blockFor is block with a time that was read already from a[at]; 0 is for ever.
+func (c *conn) blockFor(tx *db.Tx, a, keys [][]byte, wait time.Duration, at int, kind db.Kind, try func(*db.Tx) bool, none func()) {
 	if try(tx) {
 		return
 	}
@@ -214,11 +227,26 @@ func (c *conn) block(tx *db.Tx, a, keys [][]byte, timeout []byte, kind db.Kind, 
 		none()
 		return
 	}
+	if c.half { // it has left already, and would wait for ever
+		c.leave()
+		return
+	}
 	for i := range a { // keys are among them
 		a[i] = bytes.Clone(a[i])
 	}
 	c.parser.args = nil // they are ours now
 	w := &wanted{db: c.db.DB, kind: kind, try: try, none: none}
+	end := time.Now().Add(wait)
+	w.again = func() {
+		switch left := max(time.Until(end), time.Millisecond); {
+		case wait == 0:
+		case kind == db.Stream:
+			a[at] = strconv.AppendInt(nil, left.Milliseconds(), 10)
+		default:
+			a[at] = strconv.AppendFloat(nil, left.Seconds(), 'f', 3, 64)
+		}
+		c.call(c.l.s.find(a[0]), a)
+	}
 	on := c.l.listen(tx, c.db.DB, c.dbName)
 	for _, key := range keys {
 		w.keys = append(w.keys, string(key))
@@ -314,19 +342,18 @@ func (l *loop) listen(tx *db.Tx, d *db.DB, name string) *waiting {
 func (l *loop) serveBlocked() {
 	for d, on := range l.blocked {
 		if d.Err() != nil {
-			for _, list := range on.clients {
+			for _, list := range on.clients { // nothing was done for them, and they may wait elsewhere
 				for _, c := range list {
-					c.giveUp(c.wait, func() { c.fail("UNBLOCKED the database was closed") })
+					c.giveUp(c.wait, c.wait.again)
 				}
 			}
-		} else if on.woken {
-			l.turn(d)
+		} else if on.woken && l.enter(d) {
 			l.serve(d)
 		}
 		on.woken = false
 		if len(on.clients) == 0 && (l.s.events == "" || d.Err() != nil) {
-			if d.Err() == nil {
-				l.turn(d).Forget(on.feed)
+			if d.Err() == nil && l.enter(d) {
+				l.tx.Forget(on.feed)
 			}
 			close(on.quit)
 			delete(l.blocked, d)
@@ -357,7 +384,12 @@ func (l *loop) serve(d *db.DB) {
 				c.join()
 				l.tx.Unit()
 				w, from := c.wait, len(c.out)
-				if n, err := l.tx.Len(w.kind, []byte(e.Key)); n == 0 || err != nil || !w.try(l.tx) {
+				if w.kind != db.Stream { // whose readers want to know when it is gone
+					if n, err := l.tx.Len(w.kind, []byte(e.Key)); n == 0 || err != nil {
+						continue
+					}
+				}
+				if !w.try(l.tx) {
 					continue
 				}
 				c.uses(d)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
@@ -136,7 +137,7 @@ func TestBlocking(t *testing.T) {
 		}
 	}
 	// The third by someone who does not come through this door.
-	err := s.dbs["db0"].Update(context.Background(), func(tx *db.Tx) error {
+	err := s.get("db0").Update(context.Background(), func(tx *db.Tx) error {
 		_, err := tx.Push([]byte("l"), true, db.Raw([]byte("3")))
 		return err
 	})
@@ -199,7 +200,7 @@ func TestReopen(t *testing.T) {
 	addr, s := start(t, resp.Options{})
 	c := dial(t, addr)
 	c.want("+OK", "SET", "a", "1")
-	s.dbs["db0"].Abort()
+	s.get("db0").Abort()
 	c.want("+OK", "SET", "a", "2")
 	c.want("2", "GET", "a")
 }
@@ -211,7 +212,7 @@ func TestSelect(t *testing.T) {
 	c.want("+OK", "SELECT", "7")
 	c.want("(nil)", "GET", "a")
 	c.want(":0", "DBSIZE")
-	if len(s.dbs) != 0 {
+	if s.get("db7") != nil {
 		t.Error("reading made a database")
 	}
 	c.want("-ERR no such database", "SELECT", "todo")
@@ -229,7 +230,9 @@ func TestSelect(t *testing.T) {
 // In a split database a name has a value of each kind.
 func TestSplit(t *testing.T) {
 	addr, s := start(t, resp.Options{})
+	s.mu.Lock()
 	s.split = true
+	s.mu.Unlock()
 	c := dial(t, addr)
 	c.want("+OK", "SET", "k", "v")
 	c.want(":1", "HSET", "k", "f", "v")
@@ -248,7 +251,7 @@ func TestSlowDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	addr, s := start(t, resp.Options{})
-	s.dbs["db1"] = slow
+	s.put("db1", slow)
 	a, b := dial(t, addr), dial(t, addr)
 	a.want("+OK", "SELECT", "1")
 	a.want("(nil)", "GET", "k")
@@ -274,9 +277,9 @@ func TestSlowDisk(t *testing.T) {
 // Clients that write to a new database at the same moment have it made once.
 func TestFirstClients(t *testing.T) {
 	var made atomic.Int64
-	var dbs *shelf
-	var addr string
-	addr, dbs = start(t, resp.Options{Open: func(ctx context.Context, user, name string, create bool) (resp.Database, error) {
+	dbs := &shelf{t: t, dbs: make(map[string]*db.DB)}
+	t.Cleanup(dbs.close)
+	addr, _ := start(t, resp.Options{Open: func(ctx context.Context, user, name string, create bool) (resp.Database, error) {
 		if create {
 			made.Add(1)
 			time.Sleep(20 * time.Millisecond) // so that the others come meanwhile
@@ -298,5 +301,71 @@ func TestFirstClients(t *testing.T) {
 	}
 	if want := len(clients) * (len(clients) + 1) / 2; sum != want || made.Load() != 1 {
 		t.Errorf("the database was made %d times; replies add up to %d, want %d", made.Load(), sum, want)
+	}
+}
+
+// A client that ends while its database is being opened leaves nothing behind.
+func TestEndWhileOpening(t *testing.T) {
+	for name, first := range map[string]error{"here": nil, "that was elsewhere": &resp.Elsewhere{
+		Connect: func(context.Context) (net.Conn, error) { return nil, atoll.ErrUnreachable },
+	}} {
+		for _, command := range [][]string{{"SET", "a", "1"}, {"GET", "a"}, {"SELECT", "other"}} {
+			if first != nil && command[0] == "SELECT" { // which does not look further
+				continue
+			}
+			t.Run(command[0]+" "+name, func(t *testing.T) {
+				asked, goOn := make(chan struct{}), make(chan struct{})
+				s := &shelf{t: t, dbs: make(map[string]*db.DB)}
+				t.Cleanup(func() { s.close() })
+				tries := 0 // by one goroutine at a time
+				addr, _ := start(t, resp.Options{Open: func(ctx context.Context, user, name string, _ bool) (resp.Database, error) {
+					if tries++; tries == 1 && first != nil {
+						return resp.Database{}, first
+					}
+					close(asked)
+					<-goOn
+					return s.open(ctx, user, name, true)
+				}})
+				c, other := dial(t, addr), dial(t, addr)
+				id := c.do("CLIENT", "ID")[1:]
+				c.send(command...)
+				<-asked
+				other.want(":1", "CLIENT", "KILL", "ID", id)
+				close(goOn)
+			})
+		}
+	}
+}
+
+// A client that has left before it could begin to wait takes nothing, and its database is
+// not held for it.
+func TestLeaveBeforeWaiting(t *testing.T) {
+	asked, goOn := make(chan struct{}, 1), make(chan struct{})
+	s := &shelf{t: t, dbs: make(map[string]*db.DB)}
+	t.Cleanup(func() { s.close() })
+	addr, _ := start(t, resp.Options{Open: func(ctx context.Context, user, name string, _ bool) (resp.Database, error) {
+		select {
+		case asked <- struct{}{}:
+		default:
+		}
+		<-goOn
+		return s.open(ctx, user, name, true)
+	}})
+	gone, other := dial(t, addr), dial(t, addr)
+	gone.send("BLPOP", "queue", "0")
+	<-asked
+	gone.Close()
+	for end := time.Now().Add(20 * time.Second); strings.Contains(other.do("CLIENT", "LIST"), "events=r cmd=blpop") && time.Now().Before(end); {
+		time.Sleep(time.Millisecond)
+		select {
+		case <-goOn:
+		default:
+			close(goOn)
+		}
+	}
+	other.want(":1", "RPUSH", "queue", "job")
+	other.want(":1", "LLEN", "queue")
+	if !strings.Contains(other.do("INFO", "clients"), "blocked_clients:0\r") {
+		t.Error("a client that has left waits")
 	}
 }

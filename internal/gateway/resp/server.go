@@ -67,6 +67,7 @@ type Server struct {
 	opening  map[string]*opening
 	done     int64 // commands
 	stats    map[string]int64
+	scripts  scripts
 
 	mu struct {
 		sync.Mutex
@@ -88,6 +89,7 @@ func New(o Options) (*Server, error) {
 		s.o.MaxClients = 10000
 	}
 	s.cursors = newCursors()
+	s.scripts = scripts{s: s, bySum: make(map[string]*script)}
 	s.mu.listeners = make(map[net.Listener]struct{})
 	s.commands = commandTable()
 	s.config = defaultConfig(s.o.MaxClients)
@@ -100,6 +102,9 @@ func New(o Options) (*Server, error) {
 	}
 	return s, nil
 }
+
+// acceptAgain is how long to wait after a client could not be accepted.
+const acceptAgain = 20 * time.Millisecond
 
 // Serve accepts clients until the server or the listener is closed. With a
 // configuration they speak TLS. A connection that is a *tls.Conn already is that of
@@ -118,13 +123,17 @@ func (s *Server) Serve(ln net.Listener, conf *tls.Config) error {
 		nc, err := ln.Accept()
 		if err != nil {
 			s.mu.Lock()
-			delete(s.mu.listeners, ln)
-			closed := s.mu.closed
+			closed := s.mu.closed || errors.Is(err, net.ErrClosed)
+			if closed {
+				delete(s.mu.listeners, ln)
+			}
 			s.mu.Unlock()
-			if closed || errors.Is(err, net.ErrClosed) {
+			if closed {
 				return nil
 			}
-			return fmt.Errorf("accept clients: %w", err)
+			s.log.Warn("client not accepted", "err", err) // such as too many open files: it may pass
+			<-time.After(acceptAgain)
+			continue
 		}
 		if tc, ok := nc.(*tls.Conn); ok {
 			s.serveTLS(tc, true)
@@ -170,7 +179,10 @@ func (s *Server) add(nc net.Conn, peer net.Conn, g *guest) error {
 	}
 	s.total.Add(1)
 	full := s.count.Add(1) > int64(s.o.MaxClients)
-	s.l.post(func() { s.l.add(c, full) })
+	if !s.l.post(func() { s.l.add(c, full) }) {
+		s.count.Add(-1)
+		return errors.Join(atoll.ErrClosed, unix.Close(fd))
+	}
 	return nil
 }
 

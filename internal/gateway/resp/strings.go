@@ -34,7 +34,7 @@ func stringCommands() []command {
 }
 
 func (c *conn) get(tx *db.Tx, a [][]byte) {
-	v, err := tx.Get(a[1])
+	v, err := tx.Look(a[1])
 	if err != nil {
 		c.err(err)
 		return
@@ -233,7 +233,7 @@ func (c *conn) getex(tx *db.Tx, a [][]byte) {
 func (c *conn) mget(tx *db.Tx, a [][]byte) {
 	c.array(len(a) - 1)
 	for _, key := range a[1:] {
-		v, _ := tx.Get(key) // another type is as good as nothing
+		v, _ := tx.Look(key) // another type is as good as nothing
 		c.value(v)
 	}
 }
@@ -293,7 +293,7 @@ func (c *conn) fits(n int) bool {
 }
 
 func (c *conn) strlen(tx *db.Tx, a [][]byte) {
-	v, err := tx.Get(a[1])
+	v, err := tx.Look(a[1])
 	if err != nil {
 		c.err(err)
 		return

@@ -34,29 +34,40 @@ var suite = []struct {
 	{"unit/type/list-3", 9, nil},
 	{"unit/type/set", 94, nil},
 	{"unit/type/zset", 270, nil},
+	{"unit/type/stream", 63, nil},
+	{"unit/type/stream-cgroups", 48, map[string]string{
+		"XGROUP DESTROY should unblock XREADGROUP with -NOGROUP":          "counts errors by INFO",
+		"Loading from legacy (Redis <= v6.2.x, rdb_ver < 10) persistence": "RESTORE of Redis's own format",
+		"Blocking XREADGROUP: swapped DB, key doesn't exist":              "SWAPDB",
+		"Blocking XREADGROUP: swapped DB, key is not a stream":            "SWAPDB",
+	}},
 	{"unit/expire", 56, nil},
 	{"unit/scan", 17, nil},
-	{"unit/keyspace", 52, map[string]string{
-		"COPY basic usage for stream":                "streams",
-		"COPY basic usage for stream-cgroups":        "streams",
-		"MOVE basic usage":                           "counts on the one about streams to clear the database",
-		"MOVE against key existing in the target DB": "goes on from the one before",
-	}},
-	{"unit/sort", 48, map[string]string{"SORT sorted set BY nosort works as expected from scripts": "scripts"}},
+	{"unit/keyspace", 52, nil},
+	{"unit/sort", 48, nil},
 	{"unit/bitops", 45, nil},
 	{"unit/bitfield", 16, nil},
+	{"unit/hyperloglog", 16, map[string]string{"PFADD / PFCOUNT cache invalidation works": "wants PFCOUNT to write"}},
+	{"unit/geo", 59, nil},
 	{"unit/multi", 35, map[string]string{
 		"SWAPDB is able to touch the watched keys that exist":        "SWAPDB",
 		"SWAPDB is able to touch the watched keys that do not exist": "SWAPDB",
-		"MULTI and script timeout":                                   "scripts",
-		"EXEC and script timeout":                                    "scripts",
-		"MULTI-EXEC body and script timeout":                         "scripts",
-		"just EXEC and script timeout":                               "scripts",
-		"Blocking commands ignores the timeout":                      "streams",
+		"MULTI and script timeout":                                   "SCRIPT KILL",
+		"EXEC and script timeout":                                    "SCRIPT KILL",
+		"MULTI-EXEC body and script timeout":                         "SCRIPT KILL",
+		"just EXEC and script timeout":                               "SCRIPT KILL",
 	}},
 	{"unit/dump", 9, map[string]string{"MIGRATE cached connections are released after some time": "MIGRATE"}},
 	{"unit/pubsub", 29, nil},
 	{"unit/quit", 3, nil},
+	{"unit/functions", 86, map[string]string{
+		"FUNCTION - test function kill":                                 "SCRIPT KILL",
+		"FUNCTION - test script kill not working on function":           "SCRIPT KILL",
+		"FUNCTION - test function kill not working on eval":             "SCRIPT KILL",
+		"LIBRARIES - load timeout":                                      "the wording of errors",
+		"LIBRARIES - register function inside a function":               "the wording of errors",
+		"FUNCTION - test function restore with function name collision": "the wording of errors",
+	}},
 }
 
 // Redis's own suite runs against us. It is no part of this repository: the variable
@@ -79,7 +90,7 @@ func TestRedisSuite(t *testing.T) {
 				out = append(out, name+" ("+why+")")
 			}
 			if len(out) > 2 {
-				out = []string{fmt.Sprintf("%d that need streams, scripts or SWAPDB", len(out))}
+				out = []string{fmt.Sprintf("%d that need SWAPDB, SCRIPT KILL and the like", len(out))}
 			}
 			fmt.Fprintf(&table, "| %s | %d | %d | %s |\n", s.unit, s.redis, n, strings.Join(out, "; "))
 		})

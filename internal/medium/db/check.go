@@ -76,6 +76,9 @@ func (c *checker) rows(ctx context.Context) error {
 
 // collection compares a collection's row with its elements.
 func (c *checker) collection(ctx context.Context, name []byte, w *row) error {
+	if w.kind == Stream {
+		return c.stream(ctx, name, w)
+	}
 	lo := collection(nil, prefixElement, w.id)
 	var n int64
 	err := c.each(ctx, lo, after(lo), func(key, val []byte) error {
@@ -105,6 +108,51 @@ func (c *checker) collection(ctx context.Context, name []byte, w *row) error {
 		err = fmt.Errorf("sorted set %q has %d scores for %d members: %w", name, n, w.count, atoll.ErrCorrupt)
 	}
 	return err
+}
+
+// stream compares a stream's row with its entries, and its groups with what is pending.
+func (c *checker) stream(ctx context.Context, name []byte, w *row) error {
+	n := [2]int64{}
+	var groups []*Group
+	s := &Entries{&c.db.tx, &rec{row: w}} // not used to read
+	err := c.named(ctx, w.id, &n, func(name, val []byte) error {
+		groups = append(groups, s.group(name, val))
+		return c.db.Err()
+	})
+	if err == nil && n != [2]int64{w.count, w.groups()} {
+		err = fmt.Errorf("stream %q has %d entries and groups, its row says %d and %d: %w", name, n, w.count, w.groups(), atoll.ErrCorrupt)
+	}
+	for _, g := range groups {
+		if err != nil {
+			return err
+		}
+		n = [2]int64{}
+		var pending int64
+		err = c.named(ctx, g.id, &n, func(name, val []byte) error {
+			pending += g.consumer(name, val).Pending
+			return c.db.Err()
+		})
+		if err == nil && (n[ofEntry] != g.Pending || pending != g.Pending) {
+			err = fmt.Errorf("group %q of stream %q has %d pending entries, its consumers %d, its record says %d: %w",
+				g.Name, name, n[ofEntry], pending, g.Pending, atoll.ErrCorrupt)
+		}
+	}
+	return err
+}
+
+// named counts what is under ids and under names, and calls fn for the latter.
+func (c *checker) named(ctx context.Context, id uint64, n *[2]int64, fn func(name, val []byte) error) error {
+	lo := collection(nil, prefixElement, id)
+	return c.each(ctx, lo, after(lo), func(key, val []byte) error {
+		if len(key) < 10 || key[9] > ofGroup {
+			return fmt.Errorf("element %x of a stream: %w", key, atoll.ErrCorrupt)
+		}
+		n[key[9]]++
+		if key[9] == ofGroup {
+			return fn(append([]byte{}, key[10:]...), val)
+		}
+		return nil
+	})
 }
 
 func (c *checker) expiries(ctx context.Context) error {

@@ -38,6 +38,8 @@ type DB struct {
 	shaped  uint64            // the sequence number of the last creation or end of a key
 	sweepAt int64             // when the sweeper wants to run next, in ms
 	feeds   []*Feed
+	// ignorant asks the sweeper to learn which records there are.
+	ignorant bool
 
 	failure atomic.Pointer[error]
 	durable atomic.Uint64 // the last batch that is on all copies
@@ -46,13 +48,19 @@ type DB struct {
 		busy chan struct{} // closed when the batch under way is durable; nil if there is none
 	}
 	closed  atomic.Bool
+	full    atomic.Bool
+	settled atomic.Bool // it was closed in good order: what was said until then counts
 	quit    chan struct{}
 	kick    chan struct{} // tells the sweeper that it is wanted earlier
 	sweeper sync.WaitGroup
+	readers sync.WaitGroup // of the index, who do not have the turn
 }
 
 // Mark says how much of a database has to be durable.
 type Mark uint64
+
+// void is the mark of a turn that came after the end: nothing of it counts.
+const void = ^Mark(0)
 
 // Enter waits for the turn: until Leave, the caller is alone on the database. It
 // must be short, and wait for nothing.
@@ -87,6 +95,7 @@ func (db *DB) entered() *Tx {
 // was before.
 func (tx *Tx) Unit() {
 	tx.wrote, tx.drawn, tx.together = false, 0, false
+	tx.cold = max(tx.cold-1, 0)
 	tx.Next()
 }
 
@@ -105,6 +114,9 @@ func (tx *Tx) Leave() Mark {
 	if len(tx.dirty) > 0 || tx.unsynced {
 		mark++
 	}
+	if db.settled.Load() {
+		mark = void
+	}
 	tx.forget()
 	db.turn.Unlock()
 	return mark
@@ -113,7 +125,10 @@ func (tx *Tx) Leave() Mark {
 // Durable reports whether everything up to the mark is durable
 // and may be told now.
 func (db *DB) Durable(m Mark) bool {
-	return uint64(m) <= db.durable.Load() && db.failure.Load() == nil && (db.vol == nil || db.vol.Serves())
+	if uint64(m) > db.durable.Load() {
+		return false
+	}
+	return db.settled.Load() || db.failure.Load() == nil && (db.vol == nil || db.vol.Serves())
 }
 
 // Sync makes everything up to the mark durable on all copies. After an error it
@@ -123,6 +138,9 @@ func (db *DB) Durable(m Mark) bool {
 func (db *DB) Sync(ctx context.Context, m Mark) error {
 	for uint64(m) > db.durable.Load() {
 		if err := db.Err(); err != nil {
+			if uint64(m) <= db.durable.Load() {
+				break // Close was quicker
+			}
 			return err
 		}
 		g := &db.groups
@@ -148,10 +166,16 @@ func (db *DB) Sync(ctx context.Context, m Mark) error {
 		g.busy = nil
 		g.Unlock()
 	}
+	if db.settled.Load() {
+		return nil
+	}
 	if err := db.Err(); err != nil || db.vol == nil {
 		return err
 	}
-	return db.vol.Serving(ctx)
+	if err := db.vol.Serving(ctx); err != nil && !db.settled.Load() {
+		return err
+	}
+	return nil
 }
 
 // commit writes what all turns have changed and waits until it is durable.
@@ -239,6 +263,13 @@ func (db *DB) inTurn(fn func(*Tx) error) (m Mark, err error) {
 
 // Split reports whether each kind has keys of its own.
 func (db *DB) Split() bool { return db.split }
+
+// SetFull says whether there is room for more. It changes nothing here: who serves the
+// database asks Full before what may take room, and goes on with what frees some.
+func (db *DB) SetFull(full bool) { db.full.Store(full) }
+
+// Full reports what SetFull said last.
+func (db *DB) Full() bool { return db.full.Load() }
 
 // ReadOnly reports whether this is a version.
 func (db *DB) ReadOnly() bool { return db.version }

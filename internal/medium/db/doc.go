@@ -1,10 +1,10 @@
-// Package db is the database: five types of values under keys, in an ordered
+// Package db is the database: six types of values under keys, in an ordered
 // index (Pebble) on a volume.
 //
 // # Words
 //
 // A row is what is stored under a key: a string, or the head of a collection (a
-// list, hash, set or sorted set), whose elements have records of their own under
+// list, hash, set, sorted set or stream), whose elements have records of their own under
 // the collection's id. A kind is the type of a row. In a *unified* database a key
 // has one row, as in Redis; in a *split* one it has a row of each kind. A turn is
 // the exclusive use of a database for a moment: all commands run in turns.
@@ -17,6 +17,10 @@
 //     anyone may hear of the results.
 //  3. DB.Sync writes the changed records of all turns since the last time as one
 //     batch and waits until it is on all copies. Others' turns go on meanwhile.
+//
+// What is not in memory is mostly known to be nowhere (known), or lies on a shelf beside
+// the garbage collector's work (shelf); only the rest is looked for in Pebble. Who knows what
+// the next commands will ask for has that read before their turn, side by side (Tx.Ahead).
 //
 // Update and View do all three. So a thousand changes of one counter between two
 // syncs are one record, and a reply costs no more than a map look-up.
@@ -33,7 +37,8 @@
 //
 //	T1  A batch holds whole units: a command, a function of Update, an EXEC. After
 //	    a crash each is there wholly or not at all, and none without the earlier.
-//	T2  A row with kind None, or a collection without elements, is not stored.
+//	T2  A row with kind None, or a collection other than a stream without elements, is
+//	    not stored.
 //	T3  There is one rec in memory for a storage key at a time, and a changed one
 //	    stays there until it is in a batch.
 //	T4  Values in memory are never changed in place; those given out stay valid.
@@ -43,5 +48,5 @@
 //	    failed and has to be opened again.
 //
 // Locks: Txn.mu, then DB.turn, then DB.groups; neither is held while waiting for a disk, except
-// that a turn reads from Pebble.
+// that a turn reads from Pebble what nobody has read ahead.
 package db

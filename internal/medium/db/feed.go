@@ -7,7 +7,7 @@ import (
 
 // Event is a change of a key, as Redis's keyspace events name it.
 type Event struct {
-	Class byte   // $ string, l list, s set, h hash, z sorted set, g any kind, x expired, n new
+	Class byte   // $ string, l list, s set, h hash, z sorted set, t stream, g any kind, x expired, n new
 	Name  string // "set", "lpush", "expired" …
 	Key   string
 }
@@ -69,6 +69,19 @@ func (tx *Tx) event(class byte, name string, r *rec) {
 		} else {
 			f.mu.lost = true
 		}
+		f.mu.Unlock()
+		select {
+		case f.C <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// missed tells the feeds that more has happened than they are told one by one.
+func (db *DB) missed() {
+	for _, f := range db.feeds {
+		f.mu.Lock()
+		f.mu.lost = true
 		f.mu.Unlock()
 		select {
 		case f.C <- struct{}{}:

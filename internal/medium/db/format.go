@@ -16,9 +16,19 @@ import (
 //	E id:8 field                 of a hash: the value
 //	E id:8 place:8               of a list: the value; places are consecutive
 //	E id:8 member                of a set: nothing; of a sorted set: the score:8
-//	F                            "ATOLDB" version:1 keyspace:1 (0 unified, 1 split)
+//	E id:8 0 ms:8 seq:8          of a stream: names and values, each behind its length
+//	E id:8 1 name                of a stream: a group: its id, the last delivered ms and seq, how many
+//	                             entries it has read, how many are pending
+//	E group:8 0 ms:8 seq:8       a pending entry: time and number of deliveries, consumer
+//	E group:8 1 name             a consumer: when it was seen, how many entries are pending
+//	F                            "ATOLDB" version:1 keyspace:1 (0 unified, 1 split); the version is
+//	                             3 when there ever was a library of functions, else 2 when there ever was a stream,
+//	                             else 1
 //	G id:8                       kind:1 count: a dropped collection whose elements are still there
 //	K space:1 name               the row; space is 0, in a split database the kind
+//	L name                       the text of a library of functions
+//	N 0 id                       time:8 (ms) done:1: whether a unit with this id was done (Note)
+//	N 1 time:8 id                nothing: the same by time
 //	S id:8 score:8 member        of a sorted set: nothing
 //	X time:8 space:1 name        a key that expires then (ms since 1970)
 //
@@ -27,6 +37,8 @@ import (
 //	      sequence number is that of the last change of the key or an element.
 //	rest = value                 of a string
 //	rest = id count [place]      of a collection; the place of a list's first element
+//	rest = id count state        of a stream: ms and seq of its last id, and of the highest deleted,
+//	                             entries ever added, groups
 //	value = type:1 text          types: 0 bytes, 1 text, 2 int, 3 float, 4 bool, 5 time, 6 object
 //
 // Example: SET a 1 as the seventh change is K 00 61 → 01 07 00 31.
@@ -36,12 +48,17 @@ const (
 	prefixFormat   = 'F'
 	prefixGarbage  = 'G'
 	prefixRow      = 'K'
+	prefixLibrary  = 'L'
+	prefixNoted    = 'N'
 	prefixScore    = 'S'
 	prefixExpiry   = 'X'
 
 	formatMagic   = "ATOLDB"
 	formatVersion = 1
-	expires       = 0x80
+	formatStreams = 2 // the same with streams
+	// formatLibraries is the same with libraries of functions, and maybe streams.
+	formatLibraries = 3
+	expires         = 0x80
 )
 
 // Kind is the type of what a key holds.
@@ -55,12 +72,13 @@ const (
 	Hash
 	Set
 	ZSet
+	Stream
 	kinds
 )
 
 // String returns the name that Redis's TYPE has for it.
 func (k Kind) String() string {
-	return [...]string{"none", "string", "list", "hash", "set", "zset"}[k]
+	return [...]string{"none", "string", "list", "hash", "set", "zset", "stream"}[k]
 }
 
 // row is what a key holds.
@@ -72,6 +90,7 @@ type row struct {
 	id     uint64 // of a collection
 	count  int64
 	head   int64 // the place of a list's first element
+	stream *StreamState
 
 	indexed int64 // the expiry that has a record X in Pebble, or will with the next batch
 	whole   bool  // a transaction looked at more than single elements
@@ -94,24 +113,38 @@ func (r *row) append(b []byte) []byte {
 	if r.kind == List {
 		b = binary.AppendVarint(b, r.head)
 	}
+	if s := r.stream; s != nil {
+		for _, u := range []uint64{s.Last.Ms, s.Last.Seq, s.Gone.Ms, s.Gone.Seq} {
+			b = binary.AppendUvarint(b, u)
+		}
+		b = binary.AppendVarint(binary.AppendVarint(b, s.Added), s.groups)
+	}
 	return b
 }
 
 // decodeRow decodes a row; it keeps nothing of b.
 func decodeRow(b []byte) (*row, error) {
 	r := &row{}
+	if err := r.decode(b, true); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// decode fills an empty row; without whole, the value of a string stays away.
+func (r *row) decode(b []byte, whole bool) error {
 	if len(b) == 0 {
-		return nil, fmt.Errorf("empty row: %w", atoll.ErrCorrupt)
+		return fmt.Errorf("empty row: %w", atoll.ErrCorrupt)
 	}
 	r.kind = Kind(b[0] &^ expires)
 	timed := b[0]&expires != 0
 	b = b[1:]
 	if r.kind == None || r.kind >= kinds {
-		return nil, fmt.Errorf("row of kind %d: %w", r.kind, atoll.ErrCorrupt)
+		return fmt.Errorf("row of kind %d: %w", r.kind, atoll.ErrCorrupt)
 	}
 	if timed {
 		if len(b) < 8 {
-			return nil, fmt.Errorf("row cut short: %w", atoll.ErrCorrupt)
+			return fmt.Errorf("row cut short: %w", atoll.ErrCorrupt)
 		}
 		r.expire = int64(binary.BigEndian.Uint64(b))
 		b = b[8:]
@@ -120,20 +153,25 @@ func decodeRow(b []byte) (*row, error) {
 	r.seq = c.uvarint()
 	if r.kind == String {
 		if c.bad || len(c.b) == 0 || Tag(c.b[0]) > Object {
-			return nil, fmt.Errorf("string without a value: %w", atoll.ErrCorrupt)
+			return fmt.Errorf("string without a value: %w", atoll.ErrCorrupt)
 		}
-		r.val = append(make(Value, 0, len(c.b)), c.b...)
+		if whole {
+			r.val = append(make(Value, 0, len(c.b)), c.b...)
+		}
 	} else {
 		r.id, r.count = c.uvarint(), c.varint()
 		if r.kind == List {
 			r.head = c.varint()
 		}
-		if c.bad || len(c.b) != 0 || r.count <= 0 {
-			return nil, fmt.Errorf("%v of %d elements: %w", r.kind, r.count, atoll.ErrCorrupt)
+		if r.kind == Stream {
+			r.stream = &StreamState{Last: StreamID{c.uvarint(), c.uvarint()}, Gone: StreamID{c.uvarint(), c.uvarint()}, Added: c.varint(), groups: c.varint()}
+		}
+		if c.bad || len(c.b) != 0 || r.count < 0 || r.count == 0 && r.kind != Stream {
+			return fmt.Errorf("%v of %d elements: %w", r.kind, r.count, atoll.ErrCorrupt)
 		}
 	}
 	r.indexed = r.expire
-	return r, nil
+	return nil
 }
 
 // counters are the facts about a whole database that are asked for often.
@@ -141,6 +179,8 @@ type counters struct {
 	seq  uint64 // the last sequence number given out
 	time int64  // ms, when they were written
 	keys [kinds]int64
+
+	format byte // the version in the record F
 }
 
 func (c *counters) append(b []byte) []byte {
@@ -156,6 +196,9 @@ func decodeCounters(b []byte) (c counters, err error) {
 	cut := cutter{b: b}
 	c.seq, c.time = cut.uvarint(), cut.varint()
 	for i := range c.keys[1:] {
+		if Kind(1+i) == Stream && len(cut.b) == 0 {
+			break // of a program that did not know the later kinds
+		}
 		c.keys[1+i] = cut.varint()
 	}
 	if cut.bad {

@@ -31,6 +31,15 @@ func (tx *Tx) HGet(key, field []byte) (Value, error) {
 	return tx.element(r.row, field).val, nil
 }
 
+// HLook is HGet for those who use the value at once: it is valid until the next call.
+func (tx *Tx) HLook(key, field []byte) (Value, error) {
+	r, err := tx.get(Hash, key)
+	if err != nil || r.row.kind == None {
+		return nil, err
+	}
+	return tx.peekElement(r.row, field), nil
+}
+
 // HDel removes a field and reports whether there was one.
 func (tx *Tx) HDel(key, field []byte) (bool, error) { return tx.remove(Hash, key, field, 'h', "hdel") }
 

@@ -139,9 +139,9 @@ func (tx *Tx) Rename(kind Kind, from, to []byte) error {
 		d := tx.find(tx.space(w.kind), to)
 		d.row.whole, r.row.whole = true, true
 		tx.drop(d)
-		*d.row = row{kind: w.kind, expire: w.expire, val: w.val, id: w.id, count: w.count, head: w.head, indexed: d.row.indexed, whole: true}
+		*d.row = row{kind: w.kind, expire: w.expire, val: w.val, id: w.id, count: w.count, head: w.head, stream: w.stream, indexed: d.row.indexed, whole: true}
 		tx.counters.keys[w.kind]++
-		*r.row = row{indexed: w.indexed, whole: true} // not dropped: the elements live on
+		*r.row = row{indexed: r.row.indexed, whole: true} // not dropped: the elements live on
 		tx.counters.keys[w.kind]--
 		tx.shape()
 		tx.touch(r)
@@ -185,7 +185,7 @@ func (tx *Tx) Names(kind Kind, low, high Bound, back bool, fn func(name []byte, 
 func (tx *Tx) RandomName(rng *rand.Rand) []byte {
 	kind := None
 	if tx.db.split {
-		for kind = String; kind < ZSet && tx.counters.keys[kind] == 0; kind++ {
+		for kind = String; kind < Stream && tx.counters.keys[kind] == 0; kind++ {
 		}
 	}
 	var found []byte
@@ -213,6 +213,9 @@ func (tx *Tx) RandomName(rng *rand.Rand) []byte {
 // Clear removes all keys and returns how many there were.
 func (tx *Tx) Clear() int64 {
 	n := tx.Keys(None)
+	if tx.txn == nil {
+		defer tx.db.missed()
+	}
 	if n > clearEach && !tx.wrote && !tx.together && tx.txn == nil {
 		tx.clearAll()
 		return n
@@ -260,5 +263,6 @@ func (tx *Tx) clearAll() {
 	clear(tx.recs)
 	tx.size = 0
 	tx.shelf.clear()
+	tx.shelf.known = known{all: true}
 	clear(tx.db.ranks)
 }

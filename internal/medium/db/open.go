@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
@@ -46,7 +47,7 @@ type Memory struct {
 // NewMemory returns a share of memory: for blocks of tables, for records, and for
 // what is not in tables yet.
 func NewMemory(bytes int64) *Memory {
-	return &Memory{blocks: pebble.NewCache(bytes * 3 / 8), tables: int(min(max(bytes/32, 256<<10), 16<<20)),
+	return &Memory{blocks: pebble.NewCache(bytes * 3 / 8), tables: int(min(max(bytes/16, 256<<10), 32<<20)),
 		records: bytes / 16, shelves: bytes * 3 / 8}
 }
 
@@ -60,6 +61,11 @@ func (m *Memory) share() int { return int(max(m.records/max(m.users.Load(), 1), 
 func (m *Memory) shelfGrows(chunks int) bool {
 	return m.shelved.Load() < m.shelves && int64(chunks)*shelfChunk < m.shelves/max(m.users.Load(), 1)
 }
+
+// knownLimit is how many bytes a database may use to know what is there. They are worth
+// more than those of a shelf: Pebble reads a block of its largest level to find that
+// something is missing.
+func (m *Memory) knownLimit() int64 { return m.shelves * 3 / 4 / max(m.users.Load(), 1) }
 
 // store is what the index lies on. It hides errors of writing from Pebble, which
 // would end the process: what was written counts if Err is nil afterwards.
@@ -149,7 +155,7 @@ func (db *DB) indexOptions(fs vfs.FS) *pebble.Options {
 	o.Levels[0].FilterPolicy = bloom.FilterPolicy(10)
 	for i := range o.Levels {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
-		o.Levels[i].BlockSize = 8 << 10
+		o.Levels[i].BlockSize = 4 << 10
 	}
 	return o
 }
@@ -170,14 +176,17 @@ func (db *DB) load(o Options) error {
 			space = 1
 		}
 		db.split = o.Split
+		db.tx.shelf.known.all = true // there is nothing
+		db.tx.counters.format = formatVersion
 		format = append([]byte(formatMagic), formatVersion, space)
 		return db.index.Set([]byte{prefixFormat}, format, pebble.Sync)
 	}
 	if len(format) != len(formatMagic)+2 || !bytes.HasPrefix(format, []byte(formatMagic)) {
 		return fmt.Errorf("not a database: %w", atoll.ErrCorrupt)
 	}
-	if v := format[len(formatMagic)]; v != formatVersion {
-		return fmt.Errorf("database of format %d, this program knows %d: %w", v, formatVersion, atoll.ErrVersion)
+	version := format[len(formatMagic)]
+	if version < formatVersion || version > formatLibraries {
+		return fmt.Errorf("database of format %d, this program knows %d to %d: %w", version, formatVersion, formatLibraries, atoll.ErrVersion)
 	}
 	db.split = format[len(formatMagic)+1] == 1
 	if c := db.tx.fetch([]byte{prefixCounters}); c != nil {
@@ -186,6 +195,7 @@ func (db *DB) load(o Options) error {
 			return err
 		}
 	}
+	db.tx.counters.format = version
 	if db.version {
 		taken := db.tx.counters.time
 		db.clock = func() int64 { return taken }
@@ -194,16 +204,74 @@ func (db *DB) load(o Options) error {
 }
 
 // Close writes what is left and closes the database. Transactions are rolled back.
+// What was done in turns before can still be synced, as Sync and Durable tell; a turn
+// that comes later finds that Err is ErrClosed, and nothing of it counts.
 func (db *DB) Close(ctx context.Context) error {
 	if !db.closed.CompareAndSwap(false, true) {
 		return nil
 	}
 	close(db.quit)
 	db.sweeper.Wait()
-	tx := db.Enter()
-	mark := tx.Leave()
-	err := db.Sync(ctx, mark)
+	db.flush(ctx)
+	err := db.settle(ctx)
 	return errors.Join(err, db.release(ctx))
+}
+
+const (
+	replayed  = 1 << 20 // bytes of Pebble's log that are read quickly enough when it is opened
+	flushWait = 5 * time.Second
+)
+
+// flush has Pebble write tables of what it would read from its log when the database is opened
+// again, be that here or at another server. Others go on meanwhile.
+func (db *DB) flush(ctx context.Context) {
+	if db.version || db.Err() != nil || db.index.Metrics().WAL.Size < replayed {
+		return
+	}
+	done, err := db.index.AsyncFlush()
+	if err != nil {
+		return // then it is read from the log
+	}
+	late := time.NewTimer(flushWait)
+	defer late.Stop()
+	select {
+	case <-done:
+	case <-late.C:
+	case <-ctx.Done():
+	}
+}
+
+// settle makes all turns durable that there were, and the last.
+func (db *DB) settle(ctx context.Context) error {
+	tx := db.Enter()
+	defer db.turn.Unlock()
+	if tx.applied > db.durable.Load() {
+		tx.unsynced = true // when a later batch is durable, that one is
+	}
+	if b := tx.apply(true); b != nil {
+		if err := db.written(b); err != nil {
+			db.fail(fmt.Errorf("write a batch: %w", err))
+		} else {
+			db.reached(tx.applied)
+		}
+	}
+	tx.forget()
+	err := db.Err()
+	if err == nil && db.vol != nil {
+		err = db.vol.Serving(ctx) // so nobody else had it when any of the turns was
+	}
+	if err != nil {
+		return err
+	}
+	db.settled.Store(true)
+	db.fail(atoll.ErrClosed)
+	for _, f := range db.feeds { // whoever waits for changes is to look elsewhere
+		select {
+		case f.C <- struct{}{}:
+		default:
+		}
+	}
+	return nil
 }
 
 // Abort closes the database without writing, because another owner may have it.
@@ -235,6 +303,7 @@ func (db *DB) release(ctx context.Context) error {
 	defer db.turn.Unlock()
 	db.memory.users.Add(-1)
 	db.tx.shelf.clear()
+	db.readers.Wait()
 	err := db.index.Close()
 	if db.store != nil {
 		err = errors.Join(err, db.store.Close(ctx))

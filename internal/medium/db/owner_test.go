@@ -19,7 +19,7 @@ import (
 )
 
 // own makes a process the owner of a database, whoever was it before.
-func own(t *testing.T, c *mediumtest.Cluster, name string, id atoll.MediumID) (*mediumtest.Owner, *db.DB) {
+func own(t *testing.T, c *mediumtest.Cluster, name string, id atoll.MediumID) (*mediumtest.Owner, *volume.Volume, *db.DB) {
 	t.Helper()
 	o := c.Owner(name)
 	vol, err := volume.Open(ctx, volume.OnMedium(o.Open(id)), volume.Options{Mode: volume.Writethrough, CacheBytes: 1 << 20})
@@ -32,7 +32,7 @@ func own(t *testing.T, c *mediumtest.Cluster, name string, id atoll.MediumID) (*
 		t.Fatal(err)
 	}
 	o.Defer(d.Abort)
-	return o, d
+	return o, vol, d
 }
 
 // A database goes from one owner to the next, by a power cut of everything at some
@@ -52,7 +52,7 @@ func TestOwnersComeAndGo(t *testing.T) {
 	var history []porcupine.Operation
 	begun := time.Now()
 	for life := range 3 {
-		o, d := own(t, c, fmt.Sprintf("owner%d", life), rec.ID)
+		o, vol, d := own(t, c, fmt.Sprintf("owner%d", life), rec.ID)
 		if err := d.Check(ctx); err != nil {
 			t.Error(err)
 		}
@@ -101,6 +101,7 @@ func TestOwnersComeAndGo(t *testing.T) {
 		}
 		disks := <-dead
 		d.Abort()
+		vol.Abort() // as servers do: what is under way ends
 		wg.Wait()
 		for _, id := range c.IDs() {
 			c.Disk(id).OnSync(nil)
@@ -109,7 +110,7 @@ func TestOwnersComeAndGo(t *testing.T) {
 			c.StartAll(disks)
 		}
 	}
-	_, d := own(t, c, "last", rec.ID)
+	_, _, d := own(t, c, "last", rec.ID)
 	if err := d.Check(ctx); err != nil {
 		t.Error(err)
 	}

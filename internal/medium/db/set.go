@@ -33,7 +33,7 @@ func (tx *Tx) SHas(key, member []byte) (bool, error) {
 	if err != nil || r.row.kind == None {
 		return false, err
 	}
-	return tx.element(r.row, member).val != nil, nil
+	return tx.peekElement(r.row, member) != nil, nil
 }
 
 // Members returns the members of a set or sorted set, or the fields of a hash, in

@@ -22,6 +22,7 @@ type shelf struct {
 	first  uint64 // place of the first chunk
 	used   int    // bytes of the last one
 	puts   int    // since the slots are as many as they are
+	known  known
 }
 
 const (
@@ -37,9 +38,10 @@ func newShelf(m *Memory) *shelf {
 	return &shelf{memory: m, seed: maphash.MakeSeed()}
 }
 
-// bucket returns where a key may be, and its tag.
-func (s *shelf) bucket(key []byte) ([]uint64, uint64) {
-	h := maphash.Bytes(s.seed, key)
+func (s *shelf) hash(key []byte) uint64 { return maphash.Bytes(s.seed, key) }
+
+// bucket returns where a key with this hash may be, and its tag.
+func (s *shelf) bucket(h uint64) ([]uint64, uint64) {
 	i := int(h) & (len(s.slots) - 1) &^ (bucket - 1)
 	return s.slots[i : i+bucket : i+bucket], h >> placeBits
 }
@@ -53,12 +55,12 @@ func (s *shelf) at(slot uint64) []byte {
 	return s.chunks[(place-s.first)/shelfChunk][place%shelfChunk:]
 }
 
-// find returns the slot of a key and its record, nil if it is not on the shelf.
-func (s *shelf) find(key []byte) (*uint64, []byte) {
+// find returns the slot of a key, whose hash is h, and its record, nil if it is not on the shelf.
+func (s *shelf) find(key []byte, h uint64) (*uint64, []byte) {
 	if len(s.slots) == 0 {
 		return nil, nil
 	}
-	slots, tag := s.bucket(key)
+	slots, tag := s.bucket(h)
 	for i, slot := range slots {
 		if slot>>placeBits != tag {
 			continue
@@ -71,12 +73,13 @@ func (s *shelf) find(key []byte) (*uint64, []byte) {
 	return nil, nil
 }
 
-// get returns a record's value, nil if there is no record, and whether the shelf
-// knows. The value is valid until the next put.
+// get returns a record's value, nil if there is no record, and whether that is known.
+// The value is valid until the next put.
 func (s *shelf) get(key []byte) (val []byte, ok bool) {
-	_, r := s.find(key)
+	h := s.hash(key)
+	_, r := s.find(key, h)
 	if r == nil {
-		return nil, false
+		return nil, filtered(key) && !s.known.has(h)
 	}
 	n := int(binary.NativeEndian.Uint16(r[2:]))
 	if n == noRecord {
@@ -87,7 +90,8 @@ func (s *shelf) get(key []byte) (val []byte, ok bool) {
 
 // put says what Pebble has under a key from now on; nil is no record.
 func (s *shelf) put(key, val []byte) {
-	slot, r := s.find(key)
+	h := s.hash(key)
+	slot, r := s.find(key, h)
 	n := len(val)
 	if val == nil {
 		n = noRecord
@@ -95,6 +99,9 @@ func (s *shelf) put(key, val []byte) {
 	if r != nil && int(binary.NativeEndian.Uint16(r[2:])) == n { // as long as it was
 		copy(r[4+len(key):], val)
 		return
+	}
+	if val != nil && filtered(key) {
+		s.known.add(h, s.memory.knownLimit())
 	}
 	if slot != nil {
 		*slot = 0
@@ -116,12 +123,12 @@ func (s *shelf) put(key, val []byte) {
 	if s.puts++; s.puts > len(s.slots)*3/4 {
 		s.grow()
 	}
-	s.hold(key, place)
+	s.hold(h, place)
 }
 
-// hold gives a key a slot: a free one, or that of the oldest record.
-func (s *shelf) hold(key []byte, place uint64) {
-	slots, tag := s.bucket(key)
+// hold gives a key with this hash a slot: a free one, or that of the oldest record.
+func (s *shelf) hold(h, place uint64) {
+	slots, tag := s.bucket(h)
 	oldest := 0
 	for i, slot := range slots {
 		if slot&(1<<placeBits-1) < slots[oldest]&(1<<placeBits-1) {
@@ -161,7 +168,7 @@ func (s *shelf) grow() {
 	s.slots = make([]uint64, min(max(len(old)*32, shelfSlots), most))
 	for _, slot := range old {
 		if r := s.at(slot); r != nil {
-			s.hold(r[4:4+binary.NativeEndian.Uint16(r)], slot&(1<<placeBits-1))
+			s.hold(s.hash(r[4:4+binary.NativeEndian.Uint16(r)]), slot&(1<<placeBits-1))
 		}
 	}
 }

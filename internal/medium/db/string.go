@@ -2,6 +2,7 @@ package db
 
 import (
 	"bytes"
+	"encoding/binary"
 	"math"
 	"math/big"
 	"strconv"
@@ -16,10 +17,30 @@ func (tx *Tx) Get(key []byte) (Value, error) {
 	return r.row.val, nil
 }
 
+// Look is Get for those who use the value at once: it is valid until the next call.
+func (tx *Tx) Look(key []byte) (Value, error) {
+	if tx.txn != nil {
+		return tx.Get(key)
+	}
+	tx.key = append(append(tx.key[:0], prefixRow, tx.space(String)), key...)
+	if r := tx.cached(tx.key); r != nil {
+		if r.row.kind == String && r.row.expire == 0 {
+			return r.row.val, nil
+		}
+	} else if val := tx.fetch(tx.key); val == nil {
+		return nil, nil
+	} else if Kind(val[0]) == String { // and does not expire
+		if _, n := binary.Uvarint(val[1:]); n > 0 && len(val) > 1+n {
+			return val[1+n:], nil
+		}
+	}
+	return tx.Get(key)
+}
+
 // Set makes key a string with this value, which the database keeps, whatever it
 // was. Its expiry ends, unless keep is set.
 func (tx *Tx) Set(key []byte, v Value, keep bool) {
-	r := tx.find(tx.space(String), key)
+	r := tx.findRow(tx.space(String), key, false)
 	w := r.row
 	expire := w.expire
 	if w.kind != String {

@@ -50,6 +50,10 @@ func (db *DB) sweepLoop() {
 			tx.Unit()
 			tx.sweepLitter()
 		}
+		if db.ignorant {
+			db.ignorant = false
+			db.sweeper.Go(db.learn)
+		}
 		wait := time.Hour
 		if db.sweepAt != never {
 			wait = min(wait, time.Duration(max(db.sweepAt-tx.now, 0))*time.Millisecond)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -22,6 +23,7 @@ type Tx struct {
 	recs  map[string]*rec // by storage key
 	size  int             // their bytes, about
 	shelf *shelf          // what was in recs or read; nil in transactions
+	cold  int             // for so many units more it is worth to look ahead
 	dirty []*rec
 	order []*rec // the first ones of dirty by key
 
@@ -38,6 +40,7 @@ type Tx struct {
 	scratch []byte
 	read    []byte // the last record read
 	spare   []rec
+	blank   []row // the same
 }
 
 type reader interface {
@@ -67,6 +70,16 @@ func (tx *Tx) newRec(key []byte) *rec {
 	tx.recs[r.key] = r
 	tx.size += len(key) + recCost
 	return r
+}
+
+// newRow makes room for a row in memory.
+func (tx *Tx) newRow() *row {
+	if len(tx.blank) == 0 {
+		tx.blank = make([]row, 32)
+	}
+	w := &tx.blank[0]
+	tx.blank = tx.blank[1:]
+	return w
 }
 
 // cached returns the rec of a storage key if it is in memory.
@@ -101,6 +114,18 @@ func (tx *Tx) load(key []byte) *rec {
 	return r
 }
 
+// peek returns what is under a storage key that is no row, nil if nothing. It is valid
+// until the next record is read or written.
+func (tx *Tx) peek(key []byte) []byte {
+	if tx.txn != nil { // which has to know what it has seen
+		return tx.load(key).val
+	}
+	if r := tx.cached(key); r != nil {
+		return r.val
+	}
+	return tx.fetch(key)
+}
+
 // fetch reads a record that is not in memory; nil if there is none. It is valid until
 // the next one is read or written. When reading fails the database has.
 func (tx *Tx) fetch(key []byte) []byte {
@@ -112,12 +137,15 @@ func (tx *Tx) fetch(key []byte) []byte {
 			return val
 		}
 	}
+	begun := time.Now()
 	v, closer, err := tx.base.Get(key)
+	tx.waited(time.Since(begun))
 	if err != nil {
 		if !errors.Is(err, pebble.ErrNotFound) {
 			tx.db.fail(fmt.Errorf("read a record: %w", err))
 		} else if tx.shelf != nil {
 			tx.shelf.put(key, nil)
+			tx.lacked()
 		}
 		return nil
 	}
@@ -130,6 +158,14 @@ func (tx *Tx) fetch(key []byte) []byte {
 		tx.shelf.put(key, tx.read)
 	}
 	return tx.read
+}
+
+// lacked notes that a record was looked for in the index in vain.
+func (tx *Tx) lacked() {
+	if tx.shelf.known.looked() && !tx.db.version {
+		tx.db.ignorant = true
+		tx.db.sweepBy(tx.now)
+	}
 }
 
 // touch says that a rec was changed.
@@ -185,19 +221,20 @@ func (tx *Tx) space(kind Kind) byte {
 
 // find returns the rec of a key in a space; its row is of kind None if there is
 // none, or it has expired.
-func (tx *Tx) find(space byte, name []byte) *rec {
+func (tx *Tx) find(space byte, name []byte) *rec { return tx.findRow(space, name, true) }
+
+// findRow is find; without whole, the value of a string may be missing.
+func (tx *Tx) findRow(space byte, name []byte, whole bool) *rec {
 	tx.key = append(append(tx.key[:0], prefixRow, space), name...)
 	r := tx.cached(tx.key)
 	if r == nil {
 		val := tx.fetch(tx.key)
 		r = tx.newRec(tx.key)
-		if val == nil {
-			r.row = &row{}
-		} else {
-			var err error
-			if r.row, err = decodeRow(val); err != nil {
+		r.row = tx.newRow()
+		if val != nil {
+			if err := r.row.decode(val, whole); err != nil {
 				tx.db.fail(fmt.Errorf("key %q: %w", name, err))
-				r.row = &row{}
+				*r.row = row{}
 			}
 			tx.size += len(val)
 		}
@@ -258,10 +295,13 @@ func (tx *Tx) drop(r *rec) {
 	if w.kind == None {
 		return
 	}
-	if w.kind != String && w.count > 0 {
-		g := tx.blind(collection(tx.key[:0], prefixGarbage, w.id))
-		tx.put(g, binary.AppendVarint([]byte{byte(w.kind)}, w.count))
-		tx.db.sweepBy(tx.now + litterFor.Milliseconds())
+	if w.kind == Stream {
+		for _, g := range (&Entries{tx, r}).Groups() {
+			g.litter()
+		}
+	}
+	if w.kind != String && w.count+w.groups() > 0 {
+		tx.litter(w.id, w.kind, w.count+w.groups())
 		if len(tx.db.ranks) > 0 && tx.txn == nil {
 			delete(tx.db.ranks, string(collection(nil, prefixElement, w.id)))
 			delete(tx.db.ranks, string(collection(nil, prefixScore, w.id)))
@@ -271,6 +311,27 @@ func (tx *Tx) drop(r *rec) {
 	*w = row{indexed: w.indexed, whole: w.whole}
 	tx.shape()
 	tx.touch(r)
+}
+
+// litter has the sweeper remove the elements of a collection, about count.
+func (tx *Tx) litter(id uint64, kind Kind, count int64) {
+	g := tx.blind(collection(tx.key[:0], prefixGarbage, id))
+	tx.put(g, binary.AppendVarint([]byte{byte(kind)}, count))
+	tx.db.sweepBy(tx.now + litterFor.Milliseconds())
+}
+
+// atLeast makes sure that a program which does not know a format's version refuses the
+// database.
+func (tx *Tx) atLeast(version byte) {
+	if tx.counters.format >= version {
+		return
+	}
+	tx.counters.format = version
+	space := byte(0)
+	if tx.db.split {
+		space = 1
+	}
+	tx.put(tx.blind([]byte{prefixFormat}), append([]byte(formatMagic), version, space))
 }
 
 // shape notes that a key came or went.
@@ -287,7 +348,7 @@ func (tx *Tx) changed(r *rec, class byte, event string) {
 	r.row.seq = tx.seq()
 	tx.touch(r)
 	tx.event(class, event, r)
-	if r.row.kind > String && r.row.count == 0 {
+	if r.row.kind > String && r.row.count == 0 && r.row.kind != Stream {
 		tx.drop(r)
 		tx.event('g', "del", r)
 	}
@@ -297,6 +358,12 @@ func (tx *Tx) changed(r *rec, class byte, event string) {
 func (tx *Tx) element(w *row, name []byte) *rec {
 	tx.key = append(collection(tx.key[:0], prefixElement, w.id), name...)
 	return tx.load(tx.key)
+}
+
+// peekElement is peek for an element.
+func (tx *Tx) peekElement(w *row, name []byte) []byte {
+	tx.key = append(collection(tx.key[:0], prefixElement, w.id), name...)
+	return tx.peek(tx.key)
 }
 
 // placeKey returns the storage key of a list's element by place, in new memory.
@@ -377,7 +444,7 @@ func (tx *Tx) write(b *pebble.Batch, r *rec) {
 }
 
 func (tx *Tx) finish(op *pebble.DeferredBatchOp, val []byte) {
-	if p := op.Key[0]; p == prefixRow || p == prefixElement { // others are never read alone
+	if p := op.Key[0]; p == prefixRow || p == prefixElement || p == prefixNoted { // others are never read alone
 		tx.shelf.put(op.Key, val)
 	}
 	if err := op.Finish(); err != nil {
@@ -406,6 +473,10 @@ func (tx *Tx) writeExpiry(b *pebble.Batch, r *rec) {
 func expiryKey(ms int64, key string) []byte {
 	return append(binary.BigEndian.AppendUint64([]byte{prefixExpiry}, uint64(ms)), key[1:]...)
 }
+
+// Whole runs fn, which may have many commands, as one unit of which nothing stays when it
+// returns an error. It must not be part of another unit.
+func (tx *Tx) Whole(fn func() error) error { return tx.whole(fn) }
 
 // whole runs fn as one unit of which nothing stays when it returns an error.
 func (tx *Tx) whole(fn func() error) error {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"strings"
 	"syscall"
+	"time"
 )
 
 // Which fields of Set count.
@@ -27,19 +28,23 @@ type Set struct {
 	Atime, Mtime, Ctime int64
 }
 
-// killPriv takes the bits away that let a program run as someone else.
-func (in *inode) killPriv() {
+// killPriv takes the bits away that let a program run as someone else, and tells whether
+// there were any.
+func (in *inode) killPriv() bool {
 	if in.isDir() {
-		return
+		return false
 	}
+	old := in.rec.mode
 	in.rec.mode &^= syscall.S_ISUID
 	if in.rec.mode&syscall.S_IXGRP != 0 {
 		in.rec.mode &^= syscall.S_ISGID
 	}
+	return in.rec.mode != old
 }
 
 // SetAttr changes attributes and returns what they are then.
 func (c *Client) SetAttr(ctx context.Context, ino uint64, s Set) (Attr, error) {
+	defer c.f.did(opSetAttr, time.Now())
 	f := c.f
 	if err := f.begin(); err != nil {
 		return Attr{}, err
@@ -130,6 +135,7 @@ const (
 
 // GetXattr returns an extended attribute; ErrNoAttr if there is none.
 func (c *Client) GetXattr(ino uint64, name string) ([]byte, error) {
+	defer c.f.did(opXattr, time.Now())
 	if err := c.f.enter(); err != nil {
 		return nil, err
 	}
@@ -154,6 +160,7 @@ func (c *Client) GetXattr(ino uint64, name string) ([]byte, error) {
 
 // ListXattr returns the names of the extended attributes in order.
 func (c *Client) ListXattr(ino uint64) ([]string, error) {
+	defer c.f.did(opXattr, time.Now())
 	if err := c.f.enter(); err != nil {
 		return nil, err
 	}
@@ -185,10 +192,14 @@ func (f *FS) attrNames(in *inode) (names []string, err error) {
 const (
 	XattrCreate  = 1 // fail if it is there
 	XattrReplace = 2 // fail if it is not
+	// XattrKillGroup takes the setgid bit away with a new access ACL: who sets it is not of
+	// the file's group. The number is none of setxattr(2).
+	XattrKillGroup = 1 << 16
 )
 
 // SetXattr sets an extended attribute.
 func (c *Client) SetXattr(ino uint64, name string, value []byte, flags uint32) error {
+	defer c.f.did(opXattr, time.Now())
 	switch {
 	case name == "" || strings.IndexByte(name, 0) >= 0:
 		return ErrInvalid
@@ -203,7 +214,7 @@ func (c *Client) SetXattr(ino uint64, name string, value []byte, flags uint32) e
 			return ErrExist
 		case !there && flags&XattrReplace != 0:
 			return ErrNoAttr
-		case there && bytes.Equal(old, value):
+		case there && bytes.Equal(old, value) && flags&XattrKillGroup == 0:
 			return nil
 		}
 		if !there {
@@ -217,7 +228,11 @@ func (c *Client) SetXattr(ino uint64, name string, value []byte, flags uint32) e
 			}
 		}
 		if name == aclAccess || name == aclDefault {
-			if keep, err := in.setACL(name, value); err != nil || !keep {
+			keep, err := in.setACL(name, value)
+			if err == nil && name == aclAccess && flags&XattrKillGroup != 0 {
+				in.rec.mode &^= syscall.S_ISGID
+			}
+			if err != nil || !keep {
 				b.delete(attrKey(ino, name))
 				return err
 			}
@@ -237,6 +252,7 @@ func cmpErr(a, b error) error {
 
 // RemoveXattr removes an extended attribute; ErrNoAttr if there is none.
 func (c *Client) RemoveXattr(ino uint64, name string) error {
+	defer c.f.did(opXattr, time.Now())
 	return c.changeXattr(ino, name, func(in *inode, _ []byte, there bool, b *batch) error {
 		if !there {
 			return ErrNoAttr

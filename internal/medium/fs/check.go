@@ -29,7 +29,7 @@ func (f *FS) Check(ctx context.Context) error {
 		f: f, ctx: ctx, snap: snap,
 		inodes: map[uint64]*checked{}, orphans: map[uint64]bool{}, sums: map[uint64]Usage{},
 	}
-	for _, step := range []func() error{c.readOrphans, c.readInodes, c.readEntries, c.readExtents, c.readAttrs, c.compare, c.readTotals, c.readRoom} {
+	for _, step := range []func() error{c.readOrphans, c.readInodes, c.readEntries, c.readExtents, c.readAttrs, c.readNames, c.compare, c.readTotals, c.readRoom} {
 		if err := step(); err != nil {
 			return fmt.Errorf("check file system: %w", err)
 		}
@@ -51,6 +51,7 @@ type checked struct {
 	names, subdirs  uint32
 	found, children int64 // pages and entries
 	in              uint64
+	where           map[uint64]int64 // its names in directories, if it has or had several
 }
 
 type checker struct {
@@ -167,6 +168,12 @@ func (c *checker) readEntries() error {
 		d.children++
 		in.names++
 		in.in = dir
+		if in.flags&flagLinked != 0 && in.kind != modeDir>>12 {
+			if in.where == nil {
+				in.where = map[uint64]int64{}
+			}
+			in.where[dir]++
+		}
 		if in.kind == modeDir>>12 {
 			d.subdirs++
 		}
@@ -209,6 +216,29 @@ func (c *checker) readAttrs() error {
 		}
 		return nil
 	})
+}
+
+// readNames compares where files with several names are with where they say.
+func (c *checker) readNames() error {
+	if c.f.index.totals.era.Load() == 0 {
+		return nil
+	}
+	err := c.each(keyNames, func(k, v []byte) error {
+		ino, dir := beUint64(k[1:]), beUint64(k[9:])
+		n, err := decodeCount(v)
+		if in := c.inodes[ino]; in == nil || in.where[dir] != n || n == 0 {
+			c.wrong("inode %d says that it has %d names in directory %d", ino, n, dir)
+		} else {
+			delete(in.where, dir)
+		}
+		return err
+	})
+	for ino, in := range c.inodes {
+		for dir, n := range in.where {
+			c.wrong("inode %d has %d names in directory %d and does not know", ino, n, dir)
+		}
+	}
+	return err
 }
 
 // compare looks at what was counted.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // Change tells a client that what it may have in a cache is out of date.
@@ -26,6 +27,15 @@ type ClientOptions struct {
 	// Notify is called after others changed something, in their goroutine and
 	// before their call returns. It must not call the file system.
 	Notify func(Change)
+	// Lock tells the client of a lock that another one's program takes or gives back. It
+	// returns ErrLocked if a program has one in its way that the client alone knows of. It
+	// must not wait.
+	Lock func(ino uint64, who LockHolder, l Lock) error
+	// Demoted is called before a write returns that took setuid or setgid bits away: the
+	// client's kernel does not look for that. It must not call the file system.
+	Demoted func(ino uint64)
+	// KeepAtime leaves the time of access as it is.
+	KeepAtime bool
 }
 
 // Client is one user of a file system: a mount, or a gateway. All methods may be
@@ -33,6 +43,7 @@ type ClientOptions struct {
 type Client struct {
 	f     *FS
 	o     ClientOptions
+	atime atomic.Bool // whether reads set the time of access
 	holds [64]struct {
 		sync.Mutex
 		m map[uint64]uint64
@@ -55,6 +66,7 @@ func (l *clientList) all() []*Client {
 // Attach adds a client. Close it before the file system.
 func (f *FS) Attach(o ClientOptions) *Client {
 	c := &Client{f: f, o: o}
+	c.KeepAtime(o.KeepAtime)
 	for i := range c.holds {
 		c.holds[i].m = map[uint64]uint64{}
 	}
@@ -66,6 +78,9 @@ func (f *FS) Attach(o ClientOptions) *Client {
 	return c
 }
 
+// KeepAtime changes that option.
+func (c *Client) KeepAtime(keep bool) { c.atime.Store(!keep) }
+
 // Close forgets all that the client holds.
 func (c *Client) Close() {
 	l := &c.f.clients
@@ -73,6 +88,7 @@ func (c *Client) Close() {
 	list := slices.DeleteFunc(slices.Clone(l.all()), func(o *Client) bool { return o == c })
 	l.list.Store(&list)
 	l.mu.Unlock()
+	c.f.locks.unlockAll(c)
 	for i := range c.holds {
 		s := &c.holds[i]
 		s.Lock()
@@ -182,6 +198,16 @@ func (c *Client) tell(ch Change) {
 // Read fills p with what a file has from off on and returns how many bytes that
 // are; fewer than asked only at the file's end. It may use the rest of p.
 func (c *Client) Read(ctx context.Context, ino uint64, p []byte, off int64) (int, error) {
+	return c.read(ctx, ino, p, off, !c.atime.Load())
+}
+
+// Peek is Read that leaves the time of access as it is.
+func (c *Client) Peek(ctx context.Context, ino uint64, p []byte, off int64) (int, error) {
+	return c.read(ctx, ino, p, off, true)
+}
+
+func (c *Client) read(ctx context.Context, ino uint64, p []byte, off int64, keepAtime bool) (int, error) {
+	defer c.f.did(opRead, time.Now())
 	if err := c.f.enter(); err != nil {
 		return 0, err
 	}
@@ -199,7 +225,7 @@ func (c *Client) Read(ctx context.Context, ino uint64, p []byte, off int64) (int
 	if off < 0 {
 		return 0, ErrInvalid
 	}
-	return f.readAt(ctx, in, p, off)
+	return f.readAt(ctx, in, p, off, keepAtime)
 }
 
 // notRegular is the error of a data operation on what has no data.
@@ -216,6 +242,7 @@ const Append = -1
 // Write writes p at off, or behind the end with Append. It is durable after Fsync,
 // and not before. With kill, setuid and setgid bits go.
 func (c *Client) Write(ctx context.Context, ino uint64, p []byte, off int64, kill bool) error {
+	defer c.f.did(opWrite, time.Now())
 	if err := c.f.enter(); err != nil {
 		return err
 	}
@@ -250,11 +277,12 @@ func (c *Client) Write(ctx context.Context, ino uint64, p []byte, off int64, kil
 	case len(p) > 0:
 		err = f.writeAt(ctx, in, p, off)
 	}
-	if err == nil && kill {
-		in.killPriv()
-	}
+	demoted := err == nil && kill && in.killPriv()
 	in.full = nil
 	in.mu.Unlock()
+	if demoted && c.o.Demoted != nil {
+		c.o.Demoted(ino)
+	}
 	if err == nil {
 		c.tell(Change{Ino: ino, Data: true, Off: off, Len: int64(len(p))})
 	}
@@ -281,6 +309,7 @@ func (f *FS) regular(ino uint64) (*inode, error) {
 // Fsync makes a file or directory durable, and with it every change of names and
 // attributes before the call.
 func (c *Client) Fsync(ctx context.Context, ino uint64) error {
+	defer c.f.did(opSync, time.Now())
 	f := c.f
 	if f.opts.ReadOnly {
 		return nil

@@ -58,8 +58,8 @@ func (in *inode) covers(page int64) bool {
 }
 
 // readAt fills p from off and returns how many bytes the file has there. It may
-// use the rest of p up to the next page.
-func (f *FS) readAt(ctx context.Context, in *inode, p []byte, off int64) (int, error) {
+// use the rest of p up to the next page. quiet leaves no trace.
+func (f *FS) readAt(ctx context.Context, in *inode, p []byte, off int64, quiet bool) (int, error) {
 	epoch := f.epochs.enter()
 	defer f.epochs.exit(epoch)
 	type part struct {
@@ -74,7 +74,9 @@ func (f *FS) readAt(ctx context.Context, in *inode, p []byte, off int64) (int, e
 		in.mu.Unlock()
 		return 0, nil
 	}
-	f.accessed(in)
+	if !quiet {
+		f.accessed(in)
+	}
 	whole := min(len(p), (n+pageSize-1)/pageSize*pageSize)
 	for q := p[:whole]; len(q) > 0; {
 		page := off / pageSize

@@ -43,6 +43,8 @@ var (
 	ErrNoSpace     error = &Error{syscall.ENOSPC, atoll.ErrNoSpace}
 	ErrQuota       error = &Error{syscall.EDQUOT, atoll.ErrNoSpace}
 	ErrUnsupported error = &Error{syscall.EOPNOTSUPP, atoll.ErrUnsupported}
+	ErrLocked      error = &Error{syscall.EAGAIN, atoll.ErrBusy}
+	ErrInterrupted error = &Error{syscall.EINTR, atoll.ErrTimeout}
 )
 
 // kindErrno is one row of the table of errors that have no number of their own.

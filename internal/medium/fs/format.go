@@ -14,7 +14,7 @@ import (
 // and big-endian numbers of 8 bytes; numbers in values are little-endian. A page is
 // 4 KiB of a file or of the volume.
 //
-//	s                what this is: "atollfs", 0, version (1)
+//	s                what this is: "atollfs", 0, version (2; 1 knows no eras, and may have no totals)
 //	n                inode numbers below this one may be in use
 //	i inode          an inode
 //	d inode cookie   an entry of a directory: inode (8), type (1), name
@@ -31,6 +31,9 @@ import (
 //	q directory      its quota, or that of a user: bytes, files
 //	p round dir      it may have something to tell that
 //	r page           pages that several files have: length, number of users (2 or more)
+//	e                the present era
+//	k                how long what is removed is kept, in nanoseconds
+//	l inode dir      how many names a file has there that has or had several
 //
 // A cookie is the hash of the name (xxHash, 55 bits) and 7 bits that tell names of
 // equal hash apart.
@@ -50,11 +53,16 @@ const (
 	keyTally   = 't'
 	keyTell    = 'p'
 	keyQuota   = 'q'
+	keyEra     = 'e'
+	keyNames   = 'l'
+	keyTrash   = 'k'
 )
 
 const (
 	magic   = "atollfs\x00"
-	version = 1
+	version = 1 // of inodes
+	format1 = 1 // of the whole
+	format2 = 2
 )
 
 // slotBits is how much of a cookie tells names of equal hash apart.
@@ -235,7 +243,9 @@ func decodeExtents(b []byte, base int64) ([]extent, error) {
 }
 
 // Totals are eight signed varints: bytes of files, bytes in the volume, files and
-// directories; the same as the directory above knows them. The index adds them up.
+// directories; the same as the directory above knows them. The index adds them up. Two
+// unsigned ones may follow: the last era in which something changed there, and which of
+// them the directory above knows. Of these the index keeps the greater.
 
 // count encodes a number of pages or the like.
 func count(n int64) []byte { return binary.LittleEndian.AppendUint64(nil, uint64(n)) }

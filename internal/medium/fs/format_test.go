@@ -54,6 +54,19 @@ func TestGolden(t *testing.T) {
 	if d, err := decodeEntry(appendEntry(nil, e)); err != nil || d != e {
 		t.Errorf("read %+v, %v", d, err)
 	}
+	for name, want := range map[string]tally{
+		"v1.tally": {all: Usage{5, 4096, 1, 0}, told: Usage{Size: -3}},
+		"v2.tally": {all: Usage{5, 4096, 1, 0}, told: Usage{Size: -3}, changed: 7 << 32, toldEra: 5},
+	} {
+		b := want.append(nil)
+		golden(t, name, b)
+		if got, err := decodeTally(b); err != nil || got != want {
+			t.Errorf("read %+v, %v", got, err)
+		}
+		if _, err := decodeTally(append(b, b...)); err == nil {
+			t.Error("two totals in one go for one")
+		}
+	}
 	if c := cookieOf("näme"); c != 0x3a3c35aac9262600 {
 		t.Errorf("names are ordered anew: the cookie is %#x", c)
 	}

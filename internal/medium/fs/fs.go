@@ -29,6 +29,10 @@ type Options struct {
 	// InlineBytes is the size up to which a file is kept in the index (2048).
 	InlineBytes int64
 
+	// Older leaves a file system in its format, for servers of an older release that may
+	// open it too. A new one has no totals then.
+	Older bool
+
 	// Space tells how many bytes may be in the file system and how many more still
 	// fit; nil for as many as the volume has.
 	Space func() (total, free int64)
@@ -58,6 +62,9 @@ func (o *Options) defaults() {
 	}
 }
 
+// InodeBytes is about how much memory an inode takes.
+const InodeBytes = 768
+
 // FS is an open file system. All methods may be called concurrently.
 type FS struct {
 	vol   *volume.Volume
@@ -76,6 +83,9 @@ type FS struct {
 	dirty   dirtyList
 	reaper  reaper
 	clients clientList
+	locks   lockTable
+	trash   trash
+	done    [ops]opCount
 
 	ctx    context.Context // ends with Close or Abort; for the goroutines only
 	cancel context.CancelFunc
@@ -100,9 +110,10 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 	f.inodes.init(o.Inodes)
 	f.dirty.init()
 	f.reaper.init()
+	f.locks.files, f.locks.changed = map[uint64][]heldLock{}, make(chan struct{})
 	f.room.init(f)
 	f.purse.space = o.Space
-	if err := errors.Join(f.load(), f.loadQuotas()); err != nil {
+	if err := errors.Join(f.load(ctx), f.loadQuotas(), f.loadTrash()); err != nil {
 		f.cancel()
 		return nil, errors.Join(fmt.Errorf("open file system: %w", err), ix.Close(ctx))
 	}
@@ -112,6 +123,7 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 		}
 		f.wg.Go(f.reap)
 		f.wg.Go(f.discarder)
+		f.wg.Go(f.janitor)
 	}
 	return f, nil
 }
@@ -120,10 +132,10 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 const Root = 1
 
 // load reads what the file system is, or makes it, and mends what a crash left.
-func (f *FS) load() error {
+func (f *FS) load(ctx context.Context) error {
 	v, err := f.index.get([]byte{keySuper})
 	if errors.Is(err, ErrNotExist) && !f.opts.ReadOnly {
-		return f.format()
+		return f.format(ctx)
 	}
 	if err != nil {
 		return err
@@ -131,8 +143,9 @@ func (f *FS) load() error {
 	if len(v) != len(magic)+1 || !bytes.HasPrefix(v, []byte(magic)) {
 		return fmt.Errorf("not a file system: %w", atoll.ErrCorrupt)
 	}
-	if v[len(magic)] != version {
-		return fmt.Errorf("format %d: %w", v[len(magic)], atoll.ErrVersion)
+	format := v[len(magic)]
+	if format != format1 && format != format2 {
+		return fmt.Errorf("file system of format %d, this program knows up to %d: %w", format, format2, atoll.ErrVersion)
 	}
 	v, err = f.index.get([]byte{keyNext})
 	if err != nil {
@@ -143,6 +156,11 @@ func (f *FS) load() error {
 		return err
 	}
 	f.next.Store(uint64(next))
+	if format == format1 && !f.opts.ReadOnly && !f.opts.Older {
+		if err := f.upgrade(ctx); err != nil {
+			return fmt.Errorf("bring file system to format %d: %w", format2, err)
+		}
+	}
 	if err := f.loadTotals(); err != nil || f.opts.ReadOnly {
 		return err
 	}
@@ -153,19 +171,23 @@ func (f *FS) load() error {
 }
 
 // format makes an empty file system.
-func (f *FS) format() error {
+func (f *FS) format(ctx context.Context) error {
 	now := time.Now().UnixNano()
 	root := record{mode: modeDir | 0o755, nlink: 2, parent: Root, atime: now, mtime: now, ctime: now, btime: now}
 	f.next.Store(Root + 1)
 	b := f.index.batch()
 	k := key1(keyInode, Root)
-	b.set([]byte{keySuper}, append([]byte(magic), version))
+	b.set([]byte{keySuper}, append([]byte(magic), format1))
 	b.set([]byte{keyNext}, count(Root+1))
-	b.set([]byte{keyTally}, tally{}.append(nil))
 	b.set(k.one(), root.append(nil))
 	f.room.format(b)
 	if err := b.commit(); err != nil {
 		return err
+	}
+	if !f.opts.Older {
+		if err := f.upgrade(ctx); err != nil {
+			return err
+		}
 	}
 	return errors.Join(f.loadTotals(), f.index.sync())
 }
@@ -263,6 +285,9 @@ func (f *FS) Freeze(ctx context.Context, fn func(context.Context) error) error {
 		return err
 	}
 	if err := f.fold(ctx); err != nil { // a version cannot
+		return err
+	}
+	if err := f.newEra(); err != nil {
 		return err
 	}
 	if err := f.index.sync(); err != nil {

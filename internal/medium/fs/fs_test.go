@@ -2,6 +2,7 @@ package fs
 
 import (
 	"bytes"
+	"encoding/binary"
 	"sync/atomic"
 	"testing"
 
@@ -32,6 +33,11 @@ func TestFiles(t *testing.T) {
 		}
 	}
 	no(t, u.Unlink(Root, "a"))
+	for _, d := range f.Done() {
+		if want := map[string]int64{"create": 1, "write": 4, "read": 8, "fsync": 8, "remove": 1}[d.Op]; d.Count != want || (d.Took > 0) != (want > 0) {
+			t.Errorf("%s: %d in %s, want %d", d.Op, d.Count, d.Took, want)
+		}
+	}
 	u.Close()
 	no(t, f.Close(t.Context()))
 }
@@ -53,6 +59,9 @@ func TestFull(t *testing.T) {
 	if err := u.Write(t.Context(), a.Ino, data, 1<<20, false); err != ErrNoSpace {
 		t.Fatalf("a write beyond the room: %v", err)
 	}
+	if err := u.Allocate(t.Context(), a.Ino, KeepSize, 0, 1<<30); err != ErrNoSpace {
+		t.Fatalf("room that there is not: %v", err)
+	}
 	if _, err := u.Make(Root, "b", Make{}); err != ErrNoSpace {
 		t.Fatalf("a new file on a full disk: %v", err)
 	}
@@ -63,6 +72,78 @@ func TestFull(t *testing.T) {
 	f.purse.next.Store(0)
 	_, err = u.Make(Root, "b", Make{})
 	no(t, err)
+	u.Close()
+	no(t, f.Close(t.Context()))
+}
+
+// Attributes come with the names of a directory unless it is very large and nobody has
+// looked up any of them lately.
+func TestBrowsed(t *testing.T) {
+	c := mediumtest.NewCluster(t, 3)
+	v := fstest.New(t, c)
+	defer v.Close()
+	f, err := Open(t.Context(), v.Volume, Options{})
+	no(t, err)
+	u := f.Attach(ClientOptions{})
+	_, err = u.Make(Root, "a", Make{})
+	no(t, err)
+	if !u.Browsed(Root) {
+		t.Error("a small directory is not read with attributes")
+	}
+	dir, err := f.dir(Root)
+	no(t, err)
+	dir.rec.entries += browsedEntries
+	f.release(dir)
+	if u.Browsed(Root) {
+		t.Error("a very large directory is read with attributes")
+	}
+	_, err = u.Lookup(Root, "a")
+	no(t, err)
+	n := 0
+	for u.Browsed(Root) {
+		n++
+	}
+	if n != browsedReads-1 {
+		t.Errorf("after a name was looked up, %d reads had attributes", n)
+	}
+	u.Close()
+	f.Abort()
+}
+
+// Of a file of any size only some extents are in memory.
+func TestManyRegions(t *testing.T) {
+	c := mediumtest.NewCluster(t, 3)
+	v := fstest.New(t, c)
+	defer v.Close()
+	f, err := Open(t.Context(), v.Volume, Options{})
+	no(t, err)
+	u := f.Attach(ClientOptions{})
+	a, err := u.Make(Root, "a", Make{})
+	no(t, err)
+	const n, step = 2*maxRegions + 10, regionPages * pageSize
+	for i := range int64(n) {
+		no(t, u.Write(t.Context(), a.Ino, binary.BigEndian.AppendUint64(nil, uint64(i)), i*step, false))
+		if i%512 == 0 {
+			no(t, u.Fsync(t.Context(), a.Ino))
+		}
+	}
+	no(t, f.Sync(t.Context()))
+	for i := range int64(n) {
+		var got [8]byte
+		_, err := u.Read(t.Context(), a.Ino, got[:], i*step)
+		no(t, err)
+		if beUint64(got[:]) != uint64(i) {
+			t.Fatalf("region %d has the data of %d", i, beUint64(got[:]))
+		}
+	}
+	in, err := f.get(a.Ino)
+	no(t, err)
+	if len(in.regions) > maxRegions+1 {
+		t.Errorf("the extents of %d regions are in memory", len(in.regions))
+	}
+	f.put(in)
+	no(t, u.Unlink(Root, "a"))
+	no(t, f.Check(t.Context()))
 	u.Close()
 	no(t, f.Close(t.Context()))
 }

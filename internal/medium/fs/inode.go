@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"maps"
 	"sort"
 	"sync"
 	"sync/atomic"
@@ -58,11 +59,17 @@ type inode struct {
 	orphan  bool   // has no name, and a record
 	temp    bool   // was made without a name
 	told    counted
-	full    error // why it may take no more room, during a write
+	marked  uint64 // the last era that it left (see changes.go)
+	full    error  // why it may take no more room, during a write
+	absent  entry  // a name that the directory has not got, and the cookie that it would have
+	browsed int    // reads of the directory for which Browsed holds
 }
 
 // regionPages is how many pages of a file have their extents together (16 MiB).
 const regionPages = 4096
+
+// maxRegions is how many regions of a file are kept in memory, but for those that changed.
+const maxRegions = 1024
 
 // region is the extents of a part of a file.
 type region struct {
@@ -177,6 +184,9 @@ func (f *FS) region(in *inode, no int64) (*region, error) {
 	}
 	if in.regions == nil {
 		in.regions = make(map[int64]*region, 1)
+	}
+	if len(in.regions) > maxRegions {
+		maps.DeleteFunc(in.regions, func(no int64, r *region) bool { return no != 0 && !r.dirty })
 	}
 	in.regions[no] = r
 	return r, nil

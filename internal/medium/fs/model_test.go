@@ -47,6 +47,65 @@ type model struct {
 	// states are the trees since the last that is durable, if the test has crashes.
 	states  []state
 	durable bool // the last operation made all before it so
+	version past // the last that was made
+	skipped int  // directories that were known to be as they were
+}
+
+// past is what directories had below them once, and in which era they had changed last.
+type past struct {
+	era   uint64
+	trees map[uint64]string
+	eras  map[uint64]uint64
+}
+
+// past looks at all directories as they are.
+func (m *model) past() past {
+	p := past{m.f.index.totals.era.Load(), map[uint64]string{}, map[uint64]uint64{}}
+	var walk func(n *node) string
+	walk = func(n *node) string {
+		text := n.line("")
+		if !n.dir() {
+			return text + string(n.data)
+		}
+		below := ""
+		for _, name := range slices.Sorted(maps.Keys(n.kids)) {
+			below += name + walk(n.kids[name])
+		}
+		t, err := m.f.index.tally(n.ino)
+		m.same(err, 0)
+		p.trees[n.ino], p.eras[n.ino] = below, t.changed
+		return text + below
+	}
+	walk(m.root)
+	return p
+}
+
+// backup makes a version, or what one would have.
+func (m *model) backup() {
+	m.note("backup")
+	m.same(m.f.Freeze(m.ctx(), func(context.Context) error { m.version = m.past(); return nil }), 0)
+	for _, n := range m.all((*node).file) {
+		n.past = [][]byte{slices.Clone(n.data)}
+	}
+	m.durable = true
+}
+
+// compareEras: what has changed since the last version is marked.
+func (m *model) compareEras() {
+	m.same(m.f.Sync(m.ctx()), 0)
+	m.same(m.f.fold(m.ctx()), 0)
+	now, skipped := m.past(), 0
+	for dir, was := range m.version.trees {
+		is, there := now.trees[dir]
+		era := now.eras[dir]
+		if !there || era != m.version.eras[dir] || era == now.era || era == m.version.era {
+			continue
+		}
+		if skipped++; is != was {
+			m.fatal("directory %d changed since the last version, and is not marked", dir)
+		}
+	}
+	m.skipped += skipped
 }
 
 // state is a tree at some time.
@@ -436,6 +495,7 @@ func (m *model) compare() {
 	m.t.Helper()
 	m.note("compare")
 	m.compareUsage()
+	m.compareEras()
 	for _, n := range m.all(func(*node) bool { return true }) {
 		a, err := m.c.Attr(n.ino)
 		m.same(err, 0)
@@ -534,7 +594,7 @@ func (m *model) compareDir(n *node) {
 func (m *model) step() {
 	ops := []func(){
 		m.make, m.make, m.make, m.link, m.remove, m.remove, m.rename, m.rename, m.write, m.write, m.write, m.write,
-		m.truncate, m.allocate, m.copy, m.attr, m.read, m.read, m.sync,
+		m.truncate, m.allocate, m.copy, m.attr, m.read, m.read, m.sync, m.backup,
 	}
 	m.durable = false
 	ops[m.rng.IntN(len(ops))]()
@@ -697,6 +757,9 @@ func runModel(t *testing.T, seed uint64, steps, most int, crashes bool) {
 				m.keep(true)
 			}
 		}
+	}
+	if !crashes && m.skipped == 0 {
+		t.Error("no directory was ever known to be as it was")
 	}
 	m.close()
 	m.v.Close()

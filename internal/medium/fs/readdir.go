@@ -1,5 +1,7 @@
 package fs
 
+import "time"
+
 // Entry is a name in a directory.
 type Entry struct {
 	Name   string
@@ -12,6 +14,7 @@ type Entry struct {
 // all, until it returns false. "." and ".." come first. What is there all the time
 // is seen exactly once, whatever else comes and goes.
 func (c *Client) ReadDir(ino, cookie uint64, fn func(e *Entry) bool) error {
+	defer c.f.did(opReadDir, time.Now())
 	if err := c.f.enter(); err != nil {
 		return err
 	}
@@ -53,7 +56,7 @@ func (c *Client) ReadDirAttr(ino, cookie uint64, fn func(e *Entry, a *Attr) bool
 			return fn(e, nil)
 		}
 		c.hold(e.Ino)
-		a, err := c.Attr(e.Ino)
+		a, err := c.attr(e.Ino)
 		if err != nil || a.Nlink == 0 { // removed meanwhile
 			c.unhold(e.Ino)
 			return true
@@ -64,6 +67,26 @@ func (c *Client) ReadDirAttr(ino, cookie uint64, fn func(e *Entry, a *Attr) bool
 		}
 		return true
 	})
+}
+
+const (
+	// browsedEntries is up to how many entries a directory is taken to be read for their
+	// attributes; browsedReads for how many reads that holds after a name was looked up.
+	browsedEntries = 32 << 10
+	browsedReads   = 64
+)
+
+// Browsed tells whether who reads a directory is likely to want all attributes, too. A
+// very large one is often read for names alone, and attributes would fill memory.
+func (c *Client) Browsed(ino uint64) bool {
+	dir, err := c.f.get(ino)
+	if err != nil {
+		return false
+	}
+	dir.mu.Lock()
+	defer c.f.release(dir)
+	dir.browsed = max(dir.browsed-1, 0)
+	return dir.rec.entries <= browsedEntries || dir.browsed > 0
 }
 
 func (c *Client) unhold(ino uint64) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -140,13 +141,14 @@ const (
 // overlap, and returns how many there were to copy. Whole pages are shared and not
 // copied, if the ranges lie alike in theirs.
 func (c *Client) Copy(ctx context.Context, from uint64, off int64, to uint64, dst, n int64) (int64, error) {
+	defer c.f.did(opCopy, time.Now())
 	if off < 0 || dst < 0 || n < 0 || from == to && off < dst+n && dst < off+n {
 		return 0, ErrInvalid
 	}
 	if dst > MaxFileSize-n {
 		return 0, ErrTooBig
 	}
-	a, err := c.Attr(from)
+	a, err := c.attr(from)
 	if err != nil {
 		return 0, err
 	}

@@ -16,7 +16,7 @@ const (
 )
 
 // Allocate makes a range of a file part of it, or a hole, or zeros. Room is taken
-// when data are written, not before.
+// when data are written, not before; only more than there is at all is refused.
 func (c *Client) Allocate(ctx context.Context, ino uint64, mode uint32, off, n int64) error {
 	f := c.f
 	switch {
@@ -41,6 +41,9 @@ func (c *Client) Allocate(ctx context.Context, ino uint64, mode uint32, off, n i
 	defer in.mu.Unlock()
 	if in.dead {
 		return ErrStale
+	}
+	if mode&PunchHole == 0 && n > c.StatFS().Free+in.rec.pages*pageSize {
+		return ErrNoSpace // it could never be filled
 	}
 	old := in.size
 	if mode&(PunchHole|ZeroRange) != 0 {

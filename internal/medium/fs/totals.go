@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -36,12 +37,17 @@ func (u *Usage) add(v Usage, sign int64) {
 	u.Dirs += sign * v.Dirs
 }
 
-// tally is what a directory has below it, and what of that the one above knows.
-type tally struct{ all, told Usage }
+// tally is what a directory has below it, and what of that the one above knows; and the
+// last era in which something changed there, with the same of that.
+type tally struct {
+	all, told        Usage
+	changed, toldEra uint64
+}
 
 func (t *tally) add(v tally) {
 	t.all.add(v.all, 1)
 	t.told.add(v.told, 1)
+	t.changed, t.toldEra = max(t.changed, v.changed), max(t.toldEra, v.toldEra)
 }
 
 func (t *tally) fields() [8]*int64 {
@@ -52,6 +58,9 @@ func (t *tally) fields() [8]*int64 {
 func (t tally) append(b []byte) []byte {
 	for _, p := range t.fields() {
 		b = binary.AppendVarint(b, *p)
+	}
+	if t.changed|t.toldEra != 0 {
+		b = binary.AppendUvarint(binary.AppendUvarint(b, t.changed), t.toldEra)
 	}
 	return b
 }
@@ -64,11 +73,21 @@ func decodeTally(b []byte) (t tally, err error) {
 		}
 		*p, b = v, b[n:]
 	}
+	if len(b) == 0 {
+		return t, nil
+	}
+	var n, m int
+	t.changed, n = binary.Uvarint(b)
+	t.toldEra, m = binary.Uvarint(b[max(n, 0):])
+	if n <= 0 || m <= 0 || n+m != len(b) || t.changed|t.toldEra == 0 {
+		return t, fmt.Errorf("totals of a directory: %w", atoll.ErrCorrupt)
+	}
 	return t, nil
 }
 
 // merger has the index add tallies up; nothing else is merged. It is called like the one
-// that indexes of before had, which never had anything to do.
+// that indexes of before had, for its name is in their tables; what keeps programs out
+// that know only that one is the format of the table of files (pebblefs.FS.Raise).
 func merger() *pebble.Merger {
 	return &pebble.Merger{Name: pebble.DefaultMerger.Name, Merge: func(_, value []byte) (pebble.ValueMerger, error) {
 		t, err := decodeTally(value)
@@ -94,8 +113,9 @@ func (s *summer) Finish(bool) ([]byte, io.Closer, error) { return s.append(nil),
 
 // totals knows the directories that have something to tell.
 type totals struct {
-	on     bool   // file systems made before there were any have none
-	rounds epochs // of batches: what one round counted is folded when all its batches are in
+	on     bool          // file systems made before there were any have none, until they are upgraded
+	era    atomic.Uint64 // see changes.go
+	rounds epochs        // of batches: what one round counted is folded when all its batches are in
 	mu     sync.Mutex
 	dirs   [2]map[uint64]bool // of this round and of the one that is folded
 	fold   sync.Mutex         // held by who folds
@@ -131,8 +151,18 @@ func (in *inode) counts() counted {
 
 // count adds to a batch what changed since the inode was counted last. in is locked.
 func (in *inode) count(b *batch) {
+	if !b.ix.totals.on {
+		return
+	}
 	now, was := in.counts(), in.told
-	if !b.ix.totals.on || now == was {
+	if in.marked != b.ix.totals.era.Load() {
+		at := now.dir
+		if at != was.dir || now.Usage != was.Usage {
+			at = 0
+		}
+		in.mark(b, at)
+	}
+	if now == was {
 		return
 	}
 	in.told = now
@@ -201,7 +231,7 @@ func (b *batch) tally(dir uint64, u Usage) {
 		b.round = t.rounds.enter()
 	}
 	k := key1(keyTally, dir)
-	b.note(b.b.Merge(k.one(), tally{all: u}.append(nil), nil))
+	b.note(b.b.Merge(k.one(), tally{all: u, changed: t.era.Load()}.append(nil), nil))
 	t.mu.Lock()
 	set := t.dirs[b.round&1]
 	there := set[dir]
@@ -283,15 +313,15 @@ func (f *FS) foldOne(round, dir uint64) (up uint64, err error) {
 	in.mu.Lock()
 	defer f.release(in)
 	t, err := f.index.tally(dir)
-	if err != nil || in.gone() || t.all == t.told {
+	if err != nil || in.gone() || t.all == t.told && t.changed == t.toldEra {
 		return 0, err
 	}
 	more := t.all
 	more.add(t.told, -1)
 	b := f.index.batch()
 	k, above, p := key1(keyTally, dir), key1(keyTally, in.rec.parent), key2(keyTell, round, in.rec.parent)
-	b.note(b.b.Merge(k.one(), tally{told: more}.append(nil), nil))
-	b.note(b.b.Merge(above.one(), tally{all: more}.append(nil), nil))
+	b.note(b.b.Merge(k.one(), tally{told: more, toldEra: t.changed}.append(nil), nil))
+	b.note(b.b.Merge(above.one(), tally{all: more, changed: t.changed}.append(nil), nil))
 	b.set(p.two(), nil) // for a crash
 	return in.rec.parent, b.commit()
 }
@@ -304,8 +334,21 @@ func (f *FS) loadTotals() error {
 	if err == ErrNotExist {
 		return nil
 	}
-	t.on = err == nil
+	if err == nil {
+		t.on = true
+		err = f.index.view([]byte{keyEra}, func(v []byte) error {
+			era, err := decodeCount(v)
+			t.era.Store(uint64(era))
+			return err
+		})
+	}
+	if err == ErrNotExist {
+		err = nil
+	}
 	if err != nil || f.opts.ReadOnly {
+		return err
+	}
+	if err := f.newEra(); err != nil {
 		return err
 	}
 	dirs, last := map[uint64]bool{}, uint64(0)

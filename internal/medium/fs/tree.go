@@ -55,6 +55,17 @@ func (f *FS) release(in *inode) {
 // find returns the entry of a name in a locked directory. With ErrNotExist the
 // cookie is what a new entry of that name would get.
 func (f *FS) find(dir *inode, name string) (e entry, err error) {
+	if dir.absent.name == name && name != "" { // who makes a file has just looked it up
+		return dir.absent, ErrNotExist
+	}
+	if e, err = f.seek(dir, name); err == ErrNotExist {
+		dir.absent = entry{name: name, cookie: e.cookie}
+	}
+	return e, err
+}
+
+// seek is find in the index.
+func (f *FS) seek(dir *inode, name string) (e entry, err error) {
 	first := f.cookie(name)
 	k := key2(keyEntry, dir.ino, first)
 	err = f.index.view(k.two(), func(v []byte) (err error) {
@@ -109,18 +120,21 @@ func (f *FS) enterName(b *batch, dir *inode, cookie uint64, name string, in *ino
 	if cookie%(1<<slotBits) != 0 {
 		dir.rec.flags |= flagCollided
 	}
+	dir.absent = entry{}
 	var room [9 + MaxName]byte
 	k := key2(keyEntry, dir.ino, cookie)
 	b.set(k.two(), appendEntry(room[:0], entry{ino: in.ino, kind: uint8(in.rec.mode >> 12), name: name}))
 }
 
 func (f *FS) dropName(b *batch, dir *inode, cookie uint64) {
+	dir.absent = entry{}
 	k := key2(keyEntry, dir.ino, cookie)
 	b.delete(k.two())
 }
 
 // Lookup returns what a name in a directory means.
 func (c *Client) Lookup(parent uint64, name string) (Attr, error) {
+	defer c.f.did(opLookup, time.Now())
 	if err := c.f.enter(); err != nil {
 		return Attr{}, err
 	}
@@ -130,20 +144,29 @@ func (c *Client) Lookup(parent uint64, name string) (Attr, error) {
 		return Attr{}, ErrNameTooLong
 	}
 	f := c.f
+	if name == "." { // also of a file: who has its number asks so
+		a, err := c.Attr(parent)
+		if err == nil && a.Nlink == 0 {
+			err = ErrStale // what is open its kernel finds by itself
+		}
+		if err == nil {
+			c.hold(parent)
+		}
+		return a, err
+	}
 	dir, err := f.dir(parent)
 	if err != nil {
 		return Attr{}, err
 	}
-	e := entry{ino: dir.ino}
-	switch name {
-	case ".":
-	case "..":
+	var e entry
+	if name == ".." {
 		e.ino = dir.rec.parent
-	default:
+	} else {
 		e, err = f.find(dir, name)
 	}
 	if err == nil {
 		c.hold(e.ino) // so that it is there when the directory is unlocked
+		dir.browsed = browsedReads
 	}
 	f.release(dir)
 	if err != nil {
@@ -161,6 +184,11 @@ func (c *Client) Lookup(parent uint64, name string) (Attr, error) {
 
 // Attr returns an inode's attributes.
 func (c *Client) Attr(ino uint64) (Attr, error) {
+	defer c.f.did(opAttr, time.Now())
+	return c.attr(ino)
+}
+
+func (c *Client) attr(ino uint64) (Attr, error) {
 	if err := c.f.enter(); err != nil {
 		return Attr{}, err
 	}
@@ -187,6 +215,7 @@ type Make struct {
 
 // Make makes a file, a directory, a symbolic link or a special file.
 func (c *Client) Make(parent uint64, name string, m Make) (Attr, error) {
+	defer c.f.did(opMake, time.Now())
 	f := c.f
 	if err := checkName(name); err != nil {
 		return Attr{}, err
@@ -276,6 +305,7 @@ func (f *FS) born(b *batch, dir *inode, m Make) (*inode, error) {
 // Temp makes a file without a name. It goes when it is forgotten, unless Link has
 // given it one. The client holds what it is returned.
 func (c *Client) Temp(parent uint64, m Make) (Attr, error) {
+	defer c.f.did(opMake, time.Now())
 	f := c.f
 	if m.Mode&typeMask != 0 && m.Mode&typeMask != modeReg {
 		return Attr{}, ErrInvalid
@@ -350,6 +380,7 @@ func (c *Client) Readlink(ino uint64) (string, error) {
 
 // Link gives a file one more name.
 func (c *Client) Link(ino, parent uint64, name string) (Attr, error) {
+	defer c.f.did(opMake, time.Now())
 	f := c.f
 	if err := checkName(name); err != nil {
 		return Attr{}, err
@@ -392,9 +423,7 @@ func (c *Client) Link(ino, parent uint64, name string) (Attr, error) {
 	if in.orphan {
 		in.named(b)
 	}
-	if in.rec.nlink > 0 {
-		in.rec.flags |= flagLinked
-	}
+	in.another(b, dir.ino)
 	f.enterName(b, dir, e.cookie, name, in)
 	in.rec.parent = dir.ino
 	in.rec.nlink++
@@ -440,8 +469,12 @@ func (f *FS) lockEntry(parent uint64, name string) (dir, in *inode, e entry, err
 	}
 }
 
-// Unlink takes a name from a file; without any it is deleted when nobody holds it.
+// Unlink takes a name from a file; without any it is deleted when nobody holds it, or kept
+// in the trash.
 func (c *Client) Unlink(parent uint64, name string) error {
+	if err := c.f.bury(parent, name); err != nil {
+		return err
+	}
 	return c.remove(parent, name, false)
 }
 
@@ -453,10 +486,14 @@ func (c *Client) Rmdir(parent uint64, name string) error {
 	if name == ".." {
 		return ErrNotEmpty
 	}
+	if kept, err := c.buryDir(parent, name); kept || err != nil {
+		return err
+	}
 	return c.remove(parent, name, true)
 }
 
 func (c *Client) remove(parent uint64, name string, wantDir bool) error {
+	defer c.f.did(opRemove, time.Now())
 	f := c.f
 	if len(name) > MaxName {
 		return ErrNameTooLong
@@ -509,6 +546,7 @@ func (f *FS) unname(in, dir *inode, b *batch) error {
 		in.rec.nlink = 0
 	} else {
 		in.rec.nlink--
+		in.names(b, dir.ino, -1)
 	}
 	if in.rec.nlink > 0 {
 		in.put(b)
@@ -560,6 +598,7 @@ const (
 
 // Rename moves an entry, at one moment for everyone and for crashes.
 func (c *Client) Rename(parent uint64, name string, newParent uint64, newName string, flags uint32) error {
+	defer c.f.did(opRename, time.Now())
 	f := c.f
 	if flags&^uint32(RenameNoReplace|RenameExchange) != 0 || flags == RenameNoReplace|RenameExchange {
 		return ErrInvalid
@@ -567,11 +606,26 @@ func (c *Client) Rename(parent uint64, name string, newParent uint64, newName st
 	if err := checkName(newName); err != nil {
 		return err
 	}
+	if flags == 0 && f.trash.keep.Load() != 0 {
+		a, err := f.trash.c.Lookup(parent, name)
+		if err == nil && !a.IsDir() && (parent != newParent || name != newName) {
+			err = f.bury(newParent, newName)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return c.rename(parent, name, newParent, newName, move{f: f, exchange: flags&RenameExchange != 0, noReplace: flags&RenameNoReplace != 0})
+}
+
+// rename is Rename with what else a move may be.
+func (c *Client) rename(parent uint64, name string, newParent uint64, newName string, m move) error {
+	f := c.f
 	if err := f.begin(); err != nil {
 		return err
 	}
 	defer f.end()
-	m := move{f: f, name: name, newName: newName, exchange: flags&RenameExchange != 0, noReplace: flags&RenameNoReplace != 0}
+	m.name, m.newName = name, newName
 	if err := m.lock(parent, newParent); err != nil {
 		return err
 	}
@@ -607,6 +661,7 @@ type move struct {
 	f                   *FS
 	name, newName       string
 	exchange, noReplace bool
+	empty               bool // it has to be an empty directory
 
 	from, to   *inode // directories
 	in, victim *inode // victim is nil if the new name is free
@@ -764,6 +819,10 @@ func (m *move) check() error {
 	switch {
 	case m.to.gone():
 		return ErrNotExist
+	case m.empty && !m.in.isDir():
+		return ErrNotDir
+	case m.empty && m.in.rec.entries > 0:
+		return ErrNotEmpty
 	case m.victim == nil && m.exchange:
 		return ErrNotExist
 	case m.victim == nil:
@@ -792,10 +851,10 @@ func (m *move) do(b *batch) error {
 		m.to.rec.entries--
 	}
 	f.enterName(b, m.to, m.ve.cookie, m.newName, m.in)
-	m.shift(m.in, m.from, m.to)
+	m.shift(b, m.in, m.from, m.to)
 	if m.exchange {
 		f.enterName(b, m.from, m.e.cookie, m.name, m.victim)
-		m.shift(m.victim, m.to, m.from)
+		m.shift(b, m.victim, m.to, m.from)
 		m.victim.touch(false, true)
 		m.victim.put(b)
 	} else {
@@ -815,13 +874,17 @@ func (m *move) do(b *batch) error {
 }
 
 // shift tells an inode its new directory, and directories their new links.
-func (m *move) shift(in, from, to *inode) {
+func (m *move) shift(b *batch, in, from, to *inode) {
 	if in.isDir() && from != to {
 		from.rec.nlink--
 		to.rec.nlink++
 	}
-	if in.isDir() || in.rec.nlink == 1 {
-		in.rec.flags &^= flagLinked
+	switch {
+	case in.isDir() || in.rec.nlink == 1:
+		in.single(b)
+	case from != to:
+		in.names(b, from.ino, -1)
+		in.names(b, to.ino, 1)
 	}
 	in.rec.parent = to.ino
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/medium/volume"
 )
 
 const (
@@ -21,8 +22,8 @@ const (
 	jobInodes = 256
 	// parallelWrites is how many writes of a job are on their way at once.
 	parallelWrites = 16
-	// smallWrite is up to what size pieces that lie side by side in the volume
-	// are copied together, into writes of at most joinedWrite.
+	// smallWrite is up to what size pieces are written together, at most
+	// joinedWrite at once.
 	smallWrite  = 64 << 10
 	joinedWrite = 1 << 20
 )
@@ -358,46 +359,32 @@ func (f *FS) place(pieces []piece, fresh int64) ([]piece, error) {
 	return list, nil
 }
 
-// send writes pieces to the volume, in parallel. Small neighbours go together.
+// send writes pieces to the volume, in parallel, and small ones together.
 func (f *FS) send(ctx context.Context, pieces []piece) error {
 	if len(pieces) == 0 {
 		return nil
 	}
 	if len(pieces) == 1 {
-		return f.sendJoined(ctx, pieces)
+		p := &pieces[0]
+		return f.vol.Write(ctx, p.buf, p.bytes(), p.at*pageSize, false)
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(parallelWrites)
 	for len(pieces) > 0 {
 		n, size := 1, pieces[0].n
-		for n < len(pieces) && size+pieces[n].n <= joinedWrite/pageSize && pieces[n-1].n <= smallWrite/pageSize &&
-			pieces[n].n <= smallWrite/pageSize && pieces[n].at == pieces[n-1].at+pieces[n-1].n {
+		for n < len(pieces) && size+pieces[n].n <= joinedWrite/pageSize && max(pieces[n-1].n, pieces[n].n) <= smallWrite/pageSize {
 			size += pieces[n].n
 			n++
 		}
-		list := pieces[:n]
-		g.Go(func() error { return f.sendJoined(ctx, list) })
+		runs := make([]volume.Run, n)
+		for i := range runs {
+			p := &pieces[i]
+			runs[i] = volume.Run{Buf: p.buf, Data: p.bytes(), Off: p.at * pageSize}
+		}
+		g.Go(func() error { return f.vol.WriteRuns(ctx, runs) })
 		pieces = pieces[n:]
 	}
 	return g.Wait()
-}
-
-// sendJoined writes pieces that follow one another in the volume.
-func (f *FS) sendJoined(ctx context.Context, list []piece) error {
-	if len(list) == 1 {
-		return f.vol.Write(ctx, list[0].buf, list[0].bytes(), list[0].at*pageSize, false)
-	}
-	n := int64(0)
-	for i := range list {
-		n += list[i].n
-	}
-	buf := host.Alloc(int(n * pageSize))
-	defer buf.Release()
-	mem := buf.Bytes()
-	for i := range list {
-		mem = mem[copy(mem, list[i].bytes()):]
-	}
-	return f.vol.Write(ctx, buf, buf.Bytes(), list[0].at*pageSize, false)
 }
 
 // land enters into the index what was written of an inode, if it was.

@@ -337,12 +337,16 @@ func (o *Owner) Open(id atoll.MediumID) *medium.Medium {
 	return m
 }
 
-// TryOpen opens a medium, or returns why not. Close closes it if the test did
-// not, so that a failing test leaves nothing running.
+// TryOpen opens a medium, or returns why not. Close gives it up if the test did
+// not close it, so that a failing test leaves nothing running.
 func (o *Owner) TryOpen(id atoll.MediumID) (*medium.Medium, error) {
 	m, err := medium.Open(context.Background(), o.Options(), id)
 	if err == nil {
-		o.Defer(func() { _ = m.Close(context.Background()) })
+		o.Defer(func() {
+			ctx, cancel := context.WithCancel(context.Background())
+			cancel() // nothing is written any more; a dead process could not for long
+			_ = m.Close(ctx)
+		})
 	}
 	return m, err
 }

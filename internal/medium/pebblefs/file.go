@@ -50,6 +50,9 @@ func (f *file) Close() error {
 		return nil
 	}
 	if !ino.dirty {
+		if cap(ino.win) >= flushBytes+atoll.BlockSize {
+			f.fs.mu.window = ino.win[:0]
+		}
 		ino.win = nil
 	}
 	f.fs.free(ino)
@@ -83,7 +86,7 @@ func (f *file) ReadAt(p []byte, off int64) (int, error) {
 	}
 	var list [16]source
 	n, sources := f.fs.plan(f.ino, p, off, list[:0])
-	ctx, cancel := f.fs.wait()
+	ctx, cancel := context.WithTimeout(context.Background(), f.fs.opts.Timeout)
 	defer cancel()
 	for _, s := range sources {
 		if err := f.fs.readRun(ctx, s, p[s.at-off:][:s.n]); err != nil {
@@ -189,8 +192,15 @@ func (fs *FS) fill(ino *inode, p []byte, off int64) int {
 	defer fs.mu.Unlock()
 	at := int(off - ino.winAt)
 	n := min(len(p), max(flushBytes-at, 0)+atoll.BlockSize)
-	if grow := at + n - len(ino.win); grow > 0 {
-		ino.win = append(ino.win, make([]byte, grow)...)
+	if to := at + n; to > len(ino.win) {
+		room := to
+		if to > flushBytes/16 { // it will be long: copied once
+			room = flushBytes + atoll.BlockSize
+		}
+		if w := fs.mu.window; room > to && cap(ino.win) < room && w != nil {
+			ino.win, fs.mu.window = append(w, ino.win...), nil
+		}
+		ino.win = slices.Grow(ino.win, room-len(ino.win))[:to]
 	}
 	copy(ino.win[at:], p[:n])
 	ino.dirty = true

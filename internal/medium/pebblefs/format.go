@@ -16,7 +16,8 @@ import (
 // strings (length as varint, bytes):
 //
 //	 0  4  magic: "ATPO" operations, "ATPT" table
-//	 4  1  version (2)   5  3  0
+//	 4  1  version: 2, or 3 if programs that know only 2 must not open the index
+//	 5  3  0
 //	 8  4  CRC32C of the whole, this field taken as zero
 //	12  4  length in bytes
 //	16     contents
@@ -35,6 +36,7 @@ const (
 	magicOps   = 0x4f505441 // "ATPO"
 	magicTable = 0x54505441 // "ATPT"
 	version    = 2
+	newest     = 3 // see FS.Raise
 	frameSize  = 16
 
 	regionBytes = 512 << 20
@@ -108,8 +110,8 @@ func openFrame(p []byte, magic uint32) (*reader, error) {
 	if frameCRC(p) != le.Uint32(p[8:]) {
 		return nil, fmt.Errorf("parse file table: wrong checksum: %w", atoll.ErrCorrupt)
 	}
-	if p[4] != version {
-		return nil, fmt.Errorf("parse file table: version %d, this program knows %d: %w", p[4], version, atoll.ErrVersion)
+	if p[4] < version || p[4] > newest {
+		return nil, fmt.Errorf("parse file table: version %d, this program knows up to %d: %w", p[4], newest, atoll.ErrVersion)
 	}
 	return &reader{p: p[frameSize:]}, nil
 }
@@ -234,6 +236,7 @@ func parseOps(p []byte) (generation, number uint64, ops []op, err error) {
 // encode returns the table in its frame.
 func (t *tree) encode(generation uint64) []byte {
 	p := appendNum(newFrame(magicTable), generation, t.next)
+	p[4] = t.version
 	dirs := t.dirs()
 	p = appendStr(appendNum(p, uint64(len(dirs))), dirs...)
 	files := t.files()
@@ -255,6 +258,7 @@ func parseTable(p []byte) (t *tree, generation uint64, err error) {
 		return nil, 0, err
 	}
 	t = newTree()
+	t.version = p[4]
 	generation, t.next = r.num(), r.num()
 	for range r.count() {
 		t.names[r.str()] = &inode{dir: true}

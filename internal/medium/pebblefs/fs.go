@@ -45,11 +45,14 @@ type FS struct {
 	kick    chan struct{} // something for run to do
 	done    context.Context
 	stop    context.CancelFunc
+	alive   context.Context // of writes; ended by Abort
+	abort   context.CancelFunc
 	wg      sync.WaitGroup
 	broken  atomic.Pointer[error]
 
 	mu struct {
-		sync.RWMutex // memory work only; guards inodes too
+		sync.RWMutex        // memory work only; guards inodes too
+		window       []byte // for the next long file; nil if there is none
 		landed       sync.Cond
 		tree         *tree
 		pending      []byte   // operations that are not in the journal
@@ -81,6 +84,7 @@ func Open(ctx context.Context, vol *volume.Volume, opts Options) (*FS, error) {
 	fs := &FS{vol: vol, opts: opts, log: make(chan struct{}, 1), slots: make(chan struct{}, 8), kick: make(chan struct{}, 1)}
 	fs.mu.locks = map[string]bool{}
 	fs.mu.landed.L = &fs.mu.RWMutex
+	fs.alive, fs.abort = context.WithCancel(context.Background())
 	err := fs.start(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("open index in volume: %w", err)
@@ -187,7 +191,10 @@ func (fs *FS) fail(err error) error {
 
 // Abort keeps everything that comes after from the volume: for an owner that has
 // lost its lease. Close is still to be called.
-func (fs *FS) Abort() { _ = fs.fail(fmt.Errorf("index: %w", atoll.ErrClosed)) }
+func (fs *FS) Abort() {
+	_ = fs.fail(fmt.Errorf("index: %w", atoll.ErrClosed))
+	fs.abort() // what is under way may never end
+}
 
 func (fs *FS) wake() {
 	select {
@@ -272,6 +279,7 @@ func (fs *FS) Close(ctx context.Context) error {
 		}
 	}
 	fs.mu.Unlock()
+	defer fs.abort()
 	defer fs.wg.Wait()
 	defer fs.stop()
 	if fs.vol.ReadOnly() {
@@ -289,9 +297,9 @@ func (fs *FS) Close(ctx context.Context) error {
 	return fs.Err()
 }
 
-// wait returns the context of one operation.
+// wait returns the context of one operation that writes.
 func (fs *FS) wait() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), fs.opts.Timeout)
+	return context.WithTimeout(fs.alive, fs.opts.Timeout)
 }
 
 // change applies an operation on names and queues it.

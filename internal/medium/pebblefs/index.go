@@ -69,6 +69,9 @@ func joined(err error, more ...error) error {
 // opened again then.
 func (x *Index) Err() error { return x.fs.Err() }
 
+// Raise keeps older programs from opening the index: see FS.Raise.
+func (x *Index) Raise(ctx context.Context) error { return x.fs.Raise(ctx) }
+
 // Commit applies a batch. With sync it and all batches before it are durable on
 // return; without, the next synced one or Sync makes them so. After an error the
 // index has stopped, and whether the batch is in it only the next open knows.

@@ -76,7 +76,9 @@ func (fs *FS) commit(ctx context.Context) error {
 // writeOps adds a list to the journal. fs.log is held.
 func (fs *FS) writeOps(ctx context.Context, ops []byte) error {
 	j := &fs.journal
-	p := finishFrame(append(appendNum(newFrame(magicOps), j.generation, j.number+1), ops...))
+	p := append(appendNum(newFrame(magicOps), j.generation, j.number+1), ops...)
+	p[4] = fs.mu.tree.version // changes only with fs.log held
+	p = finishFrame(p)
 	if err := fs.writeRaw(ctx, p, j.at); err != nil {
 		return err
 	}
@@ -108,6 +110,26 @@ func (fs *FS) writeTable(ctx context.Context) error {
 		return nil
 	}
 	return fs.discard(ctx, span{old.region, old.at})
+}
+
+// Raise keeps programs out from now on that know only version 2 of the format: for an
+// index with something in it that these would not understand.
+func (fs *FS) Raise(ctx context.Context) error {
+	if err := acquire(ctx, fs.log); err != nil {
+		return err
+	}
+	defer func() { <-fs.log }()
+	fs.mu.Lock()
+	old := fs.mu.tree.version
+	fs.mu.tree.version = newest
+	fs.mu.Unlock()
+	if old == newest {
+		return nil
+	}
+	if err := fs.writeTable(ctx); err != nil {
+		return err
+	}
+	return fs.Err()
 }
 
 // writeRaw makes p durable at a place of the volume, filled up to whole blocks.

@@ -17,6 +17,8 @@ type tree struct {
 	names map[string]*inode // clean absolute paths
 	byID  map[uint64]*inode
 	next  uint64 // number of the next file
+
+	version byte // of the format
 }
 
 // inode is a file or a directory.
@@ -45,7 +47,7 @@ func newInode(id uint64) *inode {
 }
 
 func newTree() *tree {
-	return &tree{names: map[string]*inode{"/": {dir: true}}, byID: map[uint64]*inode{}, next: 1}
+	return &tree{names: map[string]*inode{"/": {dir: true}}, byID: map[uint64]*inode{}, next: 1, version: version}
 }
 
 // clean gives a path the form it has in the table.

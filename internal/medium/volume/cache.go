@@ -12,9 +12,10 @@ import (
 // full, a block is taken in only when it was asked for twice within a while:
 // one pass over a volume neither costs copies nor pushes out what is in use.
 // Memory is taken as it fills, in slabs, and never more than the limit plus
-// about one part in sixty for the index.
+// about one part in sixty for the index. Resize gives memory back.
 type Cache struct {
 	shards []cacheShard
+	limit  atomic.Int64 // bytes
 	hits   atomic.Uint64
 	misses atomic.Uint64
 }
@@ -38,7 +39,8 @@ func (k cacheKey) hash() uint64 {
 // cacheShard is a CLOCK over slots, found by a hash table with chains.
 type cacheShard struct {
 	mu    sync.Mutex
-	limit int
+	most  int     // slots that limit may ever be
+	limit int     // slots
 	table []int32 // first slot of a chain, -1 = none
 	slots []cacheSlot
 	slabs [][]byte
@@ -62,8 +64,9 @@ func NewCache(bytes int64) *Cache {
 	}
 	c := &Cache{shards: make([]cacheShard, cacheShards)}
 	for i := range c.shards {
-		c.shards[i].limit = blocks / cacheShards
+		c.shards[i].most = blocks / cacheShards
 	}
+	c.Resize(bytes)
 	return c
 }
 
@@ -72,7 +75,36 @@ func (c *Cache) Bytes() int64 {
 	if c == nil {
 		return 0
 	}
-	return int64(c.shards[0].limit) * cacheShards * atoll.BlockSize
+	return c.limit.Load()
+}
+
+// Used returns how much memory the cache uses.
+func (c *Cache) Used() (bytes int64) {
+	if c == nil {
+		return 0
+	}
+	for i := range c.shards {
+		s := &c.shards[i]
+		s.mu.Lock()
+		for _, slab := range s.slabs {
+			bytes += int64(len(slab))
+		}
+		s.mu.Unlock()
+	}
+	return bytes
+}
+
+// Resize changes how much memory the cache may use: at most what it was made with, and
+// at least 1 MiB. What is too much is forgotten at once.
+func (c *Cache) Resize(bytes int64) {
+	if c == nil {
+		return
+	}
+	n := int(min(max(bytes, 1<<20)/atoll.BlockSize/cacheShards, int64(c.shards[0].most)))
+	for i := range c.shards {
+		c.shards[i].resize(n)
+	}
+	c.limit.Store(int64(n) * cacheShards * atoll.BlockSize)
 }
 
 // get copies a block to dst if the cache has it.
@@ -135,7 +167,7 @@ func (s *cacheShard) init() {
 		return
 	}
 	n := 1
-	for n < s.limit {
+	for n < s.most {
 		n <<= 1
 	}
 	s.table = make([]int32, n)
@@ -179,7 +211,7 @@ func (s *cacheShard) again(h uint64) bool {
 func (s *cacheShard) free() int {
 	if len(s.slots) < s.limit {
 		if len(s.slots)%slabBlocks == 0 {
-			s.slabs = append(s.slabs, make([]byte, min(slabBlocks, s.limit-len(s.slots))*atoll.BlockSize))
+			s.slabs = append(s.slabs, make([]byte, min(slabBlocks, s.most-len(s.slots))*atoll.BlockSize))
 		}
 		s.slots = append(s.slots, cacheSlot{})
 		return len(s.slots) - 1
@@ -190,10 +222,30 @@ func (s *cacheShard) free() int {
 	}
 	i := s.hand
 	s.hand = (s.hand + 1) % len(s.slots)
+	s.forget(i)
+	return i
+}
+
+// forget takes a slot out of its chain.
+func (s *cacheShard) forget(i int) {
 	p := &s.table[s.bucket(s.slots[i].key.hash())]
 	for *p != int32(i) {
 		p = &s.slots[*p].next
 	}
 	*p = s.slots[i].next
-	return i
+}
+
+func (s *cacheShard) resize(limit int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.limit = limit
+	for i := len(s.slots) - 1; i >= limit; i-- {
+		s.forget(i)
+		s.slots = s.slots[:i]
+	}
+	for i := (len(s.slots) + slabBlocks - 1) / slabBlocks; i < len(s.slabs); i++ {
+		s.slabs[i] = nil
+	}
+	s.slabs = s.slabs[:min(len(s.slabs), (len(s.slots)+slabBlocks-1)/slabBlocks)]
+	s.hand = 0
 }

@@ -9,20 +9,15 @@ import (
 	"github.com/atollstore/atoll/internal/medium"
 )
 
-const (
-	// lateBytes of segments that wait for a mark to be encoded are a reason for a
-	// checkpoint also while more is written.
-	lateBytes = 256 << 20
-	// encodeRest is the part of its time, one in so many, for which encoding rests;
-	// beside users it is held down by Options.Background.
-	encodeRest = 16
-)
+// lateBytes of segments that wait for a mark to be encoded are a reason for a
+// checkpoint also while more is written.
+const lateBytes = 256 << 20
 
 // recode brings segments into the form that the policy asks for: those of a coded
 // volume are encoded, as many together as fill a coded segment; those that are
-// coded otherwise than the policy says are moved. It returns how long to rest.
+// coded otherwise than the policy says are moved. It returns how long to rest: not at
+// all while there is more to do, since Options.Background holds it down beside users.
 func (v *Volume) recode(ctx context.Context) time.Duration {
-	begun := time.Now()
 	did, err := v.recodeOnce(ctx)
 	switch {
 	case ctx.Err() != nil:
@@ -32,7 +27,7 @@ func (v *Volume) recode(ctx context.Context) time.Duration {
 	case err != nil:
 		v.log.WarnContext(ctx, "segments not encoded; will be tried again", "err", err)
 	case did:
-		return time.Since(begun) / encodeRest
+		return 0
 	}
 	return easyRest
 }

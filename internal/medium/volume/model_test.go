@@ -91,6 +91,27 @@ func (m *volModel) write(ctx context.Context) {
 	buf.Release()
 }
 
+// scatter writes runs of pages in no order, which lie apart or side by side.
+func (m *volModel) scatter(ctx context.Context) {
+	var list []Run
+	for at, end := m.rng.Int64N(20), int64(len(m.data)/atoll.BlockSize); at < end && len(list) < 300; {
+		n := min(1+m.rng.Int64N(3), end-at)
+		buf := host.Alloc(int(n * atoll.BlockSize))
+		defer buf.Release()
+		m.count++
+		for i := range buf.Bytes() {
+			buf.Bytes()[i] = byte(m.count*37 + uint64(i)/5)
+		}
+		off := at * atoll.BlockSize
+		m.changing(off, n*atoll.BlockSize)
+		copy(m.data[off:], buf.Bytes())
+		list = append(list, Run{buf, buf.Bytes(), off})
+		at += n + m.rng.Int64N(9)
+	}
+	m.rng.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
+	no(m.t, m.v.WriteRuns(ctx, list))
+}
+
 func (m *volModel) compare(off, n int64) {
 	got := make([]byte, n)
 	no(m.t, m.v.Read(m.t.Context(), got, off))
@@ -141,6 +162,8 @@ func (m *volModel) step() {
 		if m.rng.IntN(2) == 0 {
 			m.crash()
 		}
+	case 19:
+		m.scatter(ctx)
 	case 18:
 		no(m.t, m.v.Close(ctx))
 		clear(m.may)

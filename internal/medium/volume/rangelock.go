@@ -3,6 +3,7 @@ package volume
 import (
 	"context"
 	"fmt"
+	"sort"
 	"sync"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -12,7 +13,7 @@ import (
 // arrival. Uncontended locking allocates nothing in steady state.
 type rangeLock struct {
 	mu      sync.Mutex
-	held    []pageRange
+	held    []heldRange
 	waiting []*rangeWaiter // oldest first
 }
 
@@ -20,6 +21,20 @@ type rangeLock struct {
 type pageRange struct{ from, to pageNo }
 
 func (a pageRange) overlaps(b pageRange) bool { return a.from < b.to && b.from < a.to }
+
+// heldRange is what is held together: a range, or of that only the parts, in order.
+type heldRange struct {
+	pageRange
+	parts []pageRange
+}
+
+func (h *heldRange) overlaps(r pageRange) bool {
+	if h.parts == nil || !h.pageRange.overlaps(r) {
+		return h.pageRange.overlaps(r)
+	}
+	i := sort.Search(len(h.parts), func(i int) bool { return h.parts[i].to > r.from })
+	return i < len(h.parts) && h.parts[i].overlaps(r)
+}
 
 type rangeWaiter struct {
 	pageRange
@@ -30,7 +45,7 @@ type rangeWaiter struct {
 func (l *rangeLock) lock(ctx context.Context, r pageRange) error {
 	l.mu.Lock()
 	if !l.blocked(r, len(l.waiting)) {
-		l.held = append(l.held, r)
+		l.held = append(l.held, heldRange{r, nil})
 		l.mu.Unlock()
 		return nil
 	}
@@ -54,12 +69,28 @@ func (l *rangeLock) lock(ctx context.Context, r pageRange) error {
 	return nil // granted in the same moment
 }
 
+// try locks ranges, which are in order and do not overlap, if all of them are free. unlock
+// the range that they span.
+func (l *rangeLock) try(parts []pageRange) (all pageRange, ok bool) {
+	all = pageRange{parts[0].from, parts[len(parts)-1].to}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, r := range parts {
+		if l.blocked(r, len(l.waiting)) {
+			return all, false
+		}
+	}
+	l.held = append(l.held, heldRange{all, parts})
+	return all, true
+}
+
 // unlock gives r back and lets in who waited for it.
 func (l *rangeLock) unlock(r pageRange) {
 	l.mu.Lock()
 	for i := range l.held {
-		if l.held[i] == r {
+		if l.held[i].pageRange == r {
 			l.held[i] = l.held[len(l.held)-1]
+			l.held[len(l.held)-1].parts = nil
 			l.held = l.held[:len(l.held)-1]
 			break
 		}
@@ -93,7 +124,7 @@ func (l *rangeLock) grant() {
 			i++
 			continue
 		}
-		l.held = append(l.held, w.pageRange)
+		l.held = append(l.held, heldRange{w.pageRange, nil})
 		l.waiting = append(l.waiting[:i], l.waiting[i+1:]...)
 		close(w.ready)
 	}

@@ -86,3 +86,24 @@ func TestZerosAreNotStored(t *testing.T) {
 	}))
 	no(t, v.Close(ctx))
 }
+
+func TestRangeLockParts(t *testing.T) {
+	var l rangeLock
+	all, ok := l.try([]pageRange{{0, 2}, {4, 5}, {9, 12}})
+	if !ok || all != (pageRange{0, 12}) {
+		t.Fatalf("locked %v, %v", all, ok)
+	}
+	for r, free := range map[pageRange]bool{{2, 4}: true, {3, 5}: false, {11, 30}: false, {5, 9}: true, {1, 2}: false, {12, 13}: true} {
+		span, ok := l.try([]pageRange{r, {40, 41}})
+		if ok != free {
+			t.Errorf("lock of %v beside parts: %v, want %v", r, ok, free)
+		}
+		if ok {
+			l.unlock(span)
+		}
+	}
+	l.unlock(all)
+	if _, ok := l.try([]pageRange{{0, 12}}); !ok || len(l.held) != 1 {
+		t.Errorf("%d ranges are held after the end of the parts", len(l.held)-1)
+	}
+}

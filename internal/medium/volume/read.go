@@ -14,6 +14,8 @@ import (
 )
 
 const (
+	// readShort is how many bytes are worth a copy if that saves a read.
+	readShort = 64 << 10
 	// readChunk is how many pages are looked up at once.
 	readChunk = 256
 	// readParallel is how many runs of a scattered read are in flight.
@@ -51,26 +53,39 @@ func (v *Volume) Read(ctx context.Context, p []byte, off int64) error {
 	return v.serving(ctx, "read")
 }
 
-// readBytes reads any range: the pages at the edges through a buffer.
+// readBytes reads any range: whole pages straight into p, others through a buffer. A short
+// range is read at once, also when it lies in several pages.
 func (v *Volume) readBytes(ctx context.Context, p []byte, off int64) error {
 	for len(p) > 0 {
 		first, skip := pageNo(off/atoll.BlockSize), int(off%atoll.BlockSize)
-		whole := len(p) / atoll.BlockSize * atoll.BlockSize
-		n := whole
-		if skip != 0 || whole == 0 {
-			n = min(len(p), atoll.BlockSize-skip)
-			buf := host.Alloc(atoll.BlockSize)
-			err := v.readPages(ctx, first, buf.Bytes())
-			copy(p[:n], buf.Bytes()[skip:])
-			buf.Release()
-			if err != nil {
-				return err
-			}
-		} else if err := v.readPages(ctx, first, p[:n]); err != nil {
+		n := len(p) / atoll.BlockSize * atoll.BlockSize
+		var err error
+		switch {
+		case skip == 0 && n > 0 && (n == len(p) || n > readShort):
+			err = v.readPages(ctx, first, p[:n])
+		case skip+len(p) <= readShort:
+			n = len(p)
+			err = v.readPart(ctx, p, first, skip)
+		default:
+			n = atoll.BlockSize - skip
+			err = v.readPart(ctx, p[:n], first, skip)
+		}
+		if err != nil {
 			return err
 		}
 		p, off = p[n:], off+int64(n)
 	}
+	return nil
+}
+
+// readPart fills p from a place in page first on.
+func (v *Volume) readPart(ctx context.Context, p []byte, first pageNo, skip int) error {
+	buf := host.Alloc((skip + len(p) + atoll.BlockSize - 1) &^ (atoll.BlockSize - 1))
+	defer buf.Release()
+	if err := v.readPages(ctx, first, buf.Bytes()); err != nil {
+		return err
+	}
+	copy(p, buf.Bytes()[skip:])
 	return nil
 }
 

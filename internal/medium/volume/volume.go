@@ -206,6 +206,16 @@ func (v *Volume) closeClean(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, closeLimit)
 	defer cancel()
+	if v.wb != nil { // what is on its way into memory will be acknowledged
+		if err := v.lockCheckpoint(ctx); err != nil {
+			return err
+		}
+		err := v.door.drain(ctx)
+		<-v.ckpt
+		if err != nil {
+			return err
+		}
+	}
 	err := v.wb.flush(ctx)
 	if err == nil {
 		err = v.Settled(ctx)

@@ -371,6 +371,38 @@ func TestReadAhead(t *testing.T) {
 	}
 }
 
+// A short range that begins or ends within a page is one read of the log, in however many
+// pages it lies.
+func TestShortReadIsOne(t *testing.T) {
+	s := newMemStore(1<<20, 1)
+	v := mustOpen(t, s, Options{})
+	defer v.Abort()
+	ctx := t.Context()
+	p := make([]byte, 1<<20)
+	for i := range p {
+		p[i] = byte(i >> 9)
+	}
+	no(t, v.Write(ctx, nil, p, 0, false))
+	reads := 0
+	s.fail = func(op string) error {
+		if op == "read" {
+			reads++
+		}
+		return nil
+	}
+	for _, r := range [][2]int{{4000, 200}, {100, 4096}, {8192, 5000}, {1, 3*atoll.BlockSize - 2}, {5, 10}, {4096, 8192}} {
+		reads = 0
+		got := make([]byte, r[1])
+		no(t, v.Read(ctx, got, int64(r[0])))
+		if i := diff(got, p[r[0]:r[0]+r[1]]); i >= 0 {
+			t.Errorf("%d bytes at %d: byte %d is wrong", r[1], r[0], i)
+		}
+		if reads != 1 {
+			t.Errorf("%d bytes at %d: %d reads of the log", r[1], r[0], reads)
+		}
+	}
+}
+
 func TestNoAllocations(t *testing.T) {
 	if atoll.Invariants {
 		t.Skip("the race detector allocates")

@@ -138,22 +138,33 @@ var errEra = errors.New("the volume was restored meanwhile")
 // enter lets a change of pages [p, p+n) in through a gate, with all that the map
 // needs for it. It is errEra when the era is another than that given.
 func (v *Volume) enter(ctx context.Context, g *gate, p pageNo, n, era uint64) (gen int, err error) {
+	return v.enterAll(ctx, g, []pageRange{{p, p + pageNo(n)}}, era)
+}
+
+// enterAll is enter for a change of several ranges.
+func (v *Volume) enterAll(ctx context.Context, g *gate, list []pageRange, era uint64) (gen int, err error) {
 	for {
 		if gen, err = g.enter(ctx); err != nil {
 			return 0, err
 		}
-		size := uint64(v.size.Load() / atoll.BlockSize)
-		switch {
-		case era != anyEra && era != v.era.Load():
+		if era != anyEra && era != v.era.Load() {
 			err = errEra
-		case uint64(p) > size || n > size-uint64(p): // restored to a smaller size
-			err = fmt.Errorf("pages %d to %d of a volume of %d: %w", p, uint64(p)+n, size, atoll.ErrInvalid)
-		case v.pages.ready(p, n):
+		}
+		i, size := 0, pageNo(v.size.Load()/atoll.BlockSize)
+		for ; i < len(list) && err == nil; i++ {
+			r := list[i]
+			if r.to > size || r.from > r.to { // restored to a smaller size
+				err = fmt.Errorf("pages %d to %d of a volume of %d: %w", r.from, r.to, size, atoll.ErrInvalid)
+			} else if !v.pages.ready(r.from, uint64(r.to-r.from)) {
+				break
+			}
+		}
+		if i == len(list) && err == nil {
 			return gen, nil
 		}
 		g.exit(gen)
 		if err == nil {
-			err = v.pages.prepare(ctx, p, n)
+			err = v.pages.prepare(ctx, list[i].from, uint64(list[i].to-list[i].from))
 		}
 		if err != nil {
 			return 0, err

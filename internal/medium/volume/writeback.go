@@ -152,6 +152,9 @@ func (w *writeback) add(ctx context.Context, p pageNo, buf *host.Buffer, data []
 		return err
 	}
 	defer w.v.door.exit(gen)
+	if w.v.closed.Load() { // Close may have flushed already
+		return atoll.ErrClosed
+	}
 	w.mu.Lock()
 	failures := w.failures
 	var turn chan struct{}

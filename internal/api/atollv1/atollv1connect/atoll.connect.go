@@ -102,6 +102,24 @@ const (
 	// MemberServiceRenewCertificateProcedure is the fully-qualified name of the MemberService's
 	// RenewCertificate RPC.
 	MemberServiceRenewCertificateProcedure = "/atoll.v1.MemberService/RenewCertificate"
+	// MemberServiceListCertificatesProcedure is the fully-qualified name of the MemberService's
+	// ListCertificates RPC.
+	MemberServiceListCertificatesProcedure = "/atoll.v1.MemberService/ListCertificates"
+	// MemberServiceRevokeCertificateProcedure is the fully-qualified name of the MemberService's
+	// RevokeCertificate RPC.
+	MemberServiceRevokeCertificateProcedure = "/atoll.v1.MemberService/RevokeCertificate"
+	// MemberServiceReplaceAuthorityProcedure is the fully-qualified name of the MemberService's
+	// ReplaceAuthority RPC.
+	MemberServiceReplaceAuthorityProcedure = "/atoll.v1.MemberService/ReplaceAuthority"
+	// MemberServiceShareAuthorityProcedure is the fully-qualified name of the MemberService's
+	// ShareAuthority RPC.
+	MemberServiceShareAuthorityProcedure = "/atoll.v1.MemberService/ShareAuthority"
+	// MemberServiceListTokensProcedure is the fully-qualified name of the MemberService's ListTokens
+	// RPC.
+	MemberServiceListTokensProcedure = "/atoll.v1.MemberService/ListTokens"
+	// MemberServiceRevokeTokenProcedure is the fully-qualified name of the MemberService's RevokeToken
+	// RPC.
+	MemberServiceRevokeTokenProcedure = "/atoll.v1.MemberService/RevokeToken"
 	// MemberServiceBackupClusterProcedure is the fully-qualified name of the MemberService's
 	// BackupCluster RPC.
 	MemberServiceBackupClusterProcedure = "/atoll.v1.MemberService/BackupCluster"
@@ -133,6 +151,9 @@ const (
 	// VolumeServiceRecoverVolumeProcedure is the fully-qualified name of the VolumeService's
 	// RecoverVolume RPC.
 	VolumeServiceRecoverVolumeProcedure = "/atoll.v1.VolumeService/RecoverVolume"
+	// VolumeServiceMoveVolumeProcedure is the fully-qualified name of the VolumeService's MoveVolume
+	// RPC.
+	VolumeServiceMoveVolumeProcedure = "/atoll.v1.VolumeService/MoveVolume"
 	// VersionServiceCreateVersionProcedure is the fully-qualified name of the VersionService's
 	// CreateVersion RPC.
 	VersionServiceCreateVersionProcedure = "/atoll.v1.VersionService/CreateVersion"
@@ -205,6 +226,9 @@ const (
 	// NamespaceServiceSetLimitsProcedure is the fully-qualified name of the NamespaceService's
 	// SetLimits RPC.
 	NamespaceServiceSetLimitsProcedure = "/atoll.v1.NamespaceService/SetLimits"
+	// NamespaceServiceSetQuotaProcedure is the fully-qualified name of the NamespaceService's SetQuota
+	// RPC.
+	NamespaceServiceSetQuotaProcedure = "/atoll.v1.NamespaceService/SetQuota"
 	// TrashServiceMoveToTrashProcedure is the fully-qualified name of the TrashService's MoveToTrash
 	// RPC.
 	TrashServiceMoveToTrashProcedure = "/atoll.v1.TrashService/MoveToTrash"
@@ -533,6 +557,20 @@ type MemberServiceClient interface {
 	LeaveOffice(context.Context, *connect.Request[atollv1.LeaveOfficeRequest]) (*connect.Response[atollv1.LeaveOfficeResponse], error)
 	// RenewCertificate gives the calling member a new certificate.
 	RenewCertificate(context.Context, *connect.Request[atollv1.RenewCertificateRequest]) (*connect.Response[atollv1.RenewCertificateResponse], error)
+	// ListCertificates lists whose certificates there are that have not expired.
+	ListCertificates(context.Context, *connect.Request[atollv1.ListCertificatesRequest]) (*connect.Response[atollv1.ListCertificatesResponse], error)
+	// RevokeCertificate makes void all certificates that a server or a user has: its
+	// connections are ended and refused from then on. A user may get a new one; a server
+	// has to join anew.
+	RevokeCertificate(context.Context, *connect.Request[atollv1.RevokeCertificateRequest]) (*connect.Response[atollv1.Certificate], error)
+	// ReplaceAuthority has a new authority take the place of the cluster's: all servers
+	// learn of it, get certificates of it, and forget the old one.
+	ReplaceAuthority(context.Context, *connect.Request[atollv1.ReplaceAuthorityRequest]) (*connect.Response[atollv1.ListCertificatesResponse], error)
+	// ShareAuthority gives the key of an authority to a controller.
+	ShareAuthority(context.Context, *connect.Request[atollv1.ShareAuthorityRequest]) (*connect.Response[atollv1.ShareAuthorityResponse], error)
+	// ListTokens lists the join tokens that can be used, and RevokeToken takes one back.
+	ListTokens(context.Context, *connect.Request[atollv1.ListTokensRequest]) (*connect.Response[atollv1.ListTokensResponse], error)
+	RevokeToken(context.Context, *connect.Request[atollv1.RevokeTokenRequest]) (*connect.Response[atollv1.RevokeTokenResponse], error)
 	// BackupCluster sends the cluster's metadata as one file.
 	BackupCluster(context.Context, *connect.Request[atollv1.BackupClusterRequest]) (*connect.ServerStreamForClient[atollv1.BackupClusterResponse], error)
 	// ListEvents sends what happened, oldest first, and goes on if asked to: then the
@@ -589,6 +627,42 @@ func NewMemberServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(memberServiceMethods.ByName("RenewCertificate")),
 			connect.WithClientOptions(opts...),
 		),
+		listCertificates: connect.NewClient[atollv1.ListCertificatesRequest, atollv1.ListCertificatesResponse](
+			httpClient,
+			baseURL+MemberServiceListCertificatesProcedure,
+			connect.WithSchema(memberServiceMethods.ByName("ListCertificates")),
+			connect.WithClientOptions(opts...),
+		),
+		revokeCertificate: connect.NewClient[atollv1.RevokeCertificateRequest, atollv1.Certificate](
+			httpClient,
+			baseURL+MemberServiceRevokeCertificateProcedure,
+			connect.WithSchema(memberServiceMethods.ByName("RevokeCertificate")),
+			connect.WithClientOptions(opts...),
+		),
+		replaceAuthority: connect.NewClient[atollv1.ReplaceAuthorityRequest, atollv1.ListCertificatesResponse](
+			httpClient,
+			baseURL+MemberServiceReplaceAuthorityProcedure,
+			connect.WithSchema(memberServiceMethods.ByName("ReplaceAuthority")),
+			connect.WithClientOptions(opts...),
+		),
+		shareAuthority: connect.NewClient[atollv1.ShareAuthorityRequest, atollv1.ShareAuthorityResponse](
+			httpClient,
+			baseURL+MemberServiceShareAuthorityProcedure,
+			connect.WithSchema(memberServiceMethods.ByName("ShareAuthority")),
+			connect.WithClientOptions(opts...),
+		),
+		listTokens: connect.NewClient[atollv1.ListTokensRequest, atollv1.ListTokensResponse](
+			httpClient,
+			baseURL+MemberServiceListTokensProcedure,
+			connect.WithSchema(memberServiceMethods.ByName("ListTokens")),
+			connect.WithClientOptions(opts...),
+		),
+		revokeToken: connect.NewClient[atollv1.RevokeTokenRequest, atollv1.RevokeTokenResponse](
+			httpClient,
+			baseURL+MemberServiceRevokeTokenProcedure,
+			connect.WithSchema(memberServiceMethods.ByName("RevokeToken")),
+			connect.WithClientOptions(opts...),
+		),
 		backupCluster: connect.NewClient[atollv1.BackupClusterRequest, atollv1.BackupClusterResponse](
 			httpClient,
 			baseURL+MemberServiceBackupClusterProcedure,
@@ -612,15 +686,21 @@ func NewMemberServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 
 // memberServiceClient implements MemberServiceClient.
 type memberServiceClient struct {
-	listControllers  *connect.Client[atollv1.ListControllersRequest, atollv1.ListControllersResponse]
-	addController    *connect.Client[atollv1.AddControllerRequest, atollv1.ListControllersResponse]
-	removeController *connect.Client[atollv1.RemoveControllerRequest, atollv1.ListControllersResponse]
-	takeOffice       *connect.Client[atollv1.TakeOfficeRequest, atollv1.TakeOfficeResponse]
-	leaveOffice      *connect.Client[atollv1.LeaveOfficeRequest, atollv1.LeaveOfficeResponse]
-	renewCertificate *connect.Client[atollv1.RenewCertificateRequest, atollv1.RenewCertificateResponse]
-	backupCluster    *connect.Client[atollv1.BackupClusterRequest, atollv1.BackupClusterResponse]
-	listEvents       *connect.Client[atollv1.ListEventsRequest, atollv1.Event]
-	getLoad          *connect.Client[atollv1.GetLoadRequest, atollv1.GetLoadResponse]
+	listControllers   *connect.Client[atollv1.ListControllersRequest, atollv1.ListControllersResponse]
+	addController     *connect.Client[atollv1.AddControllerRequest, atollv1.ListControllersResponse]
+	removeController  *connect.Client[atollv1.RemoveControllerRequest, atollv1.ListControllersResponse]
+	takeOffice        *connect.Client[atollv1.TakeOfficeRequest, atollv1.TakeOfficeResponse]
+	leaveOffice       *connect.Client[atollv1.LeaveOfficeRequest, atollv1.LeaveOfficeResponse]
+	renewCertificate  *connect.Client[atollv1.RenewCertificateRequest, atollv1.RenewCertificateResponse]
+	listCertificates  *connect.Client[atollv1.ListCertificatesRequest, atollv1.ListCertificatesResponse]
+	revokeCertificate *connect.Client[atollv1.RevokeCertificateRequest, atollv1.Certificate]
+	replaceAuthority  *connect.Client[atollv1.ReplaceAuthorityRequest, atollv1.ListCertificatesResponse]
+	shareAuthority    *connect.Client[atollv1.ShareAuthorityRequest, atollv1.ShareAuthorityResponse]
+	listTokens        *connect.Client[atollv1.ListTokensRequest, atollv1.ListTokensResponse]
+	revokeToken       *connect.Client[atollv1.RevokeTokenRequest, atollv1.RevokeTokenResponse]
+	backupCluster     *connect.Client[atollv1.BackupClusterRequest, atollv1.BackupClusterResponse]
+	listEvents        *connect.Client[atollv1.ListEventsRequest, atollv1.Event]
+	getLoad           *connect.Client[atollv1.GetLoadRequest, atollv1.GetLoadResponse]
 }
 
 // ListControllers calls atoll.v1.MemberService.ListControllers.
@@ -653,6 +733,36 @@ func (c *memberServiceClient) RenewCertificate(ctx context.Context, req *connect
 	return c.renewCertificate.CallUnary(ctx, req)
 }
 
+// ListCertificates calls atoll.v1.MemberService.ListCertificates.
+func (c *memberServiceClient) ListCertificates(ctx context.Context, req *connect.Request[atollv1.ListCertificatesRequest]) (*connect.Response[atollv1.ListCertificatesResponse], error) {
+	return c.listCertificates.CallUnary(ctx, req)
+}
+
+// RevokeCertificate calls atoll.v1.MemberService.RevokeCertificate.
+func (c *memberServiceClient) RevokeCertificate(ctx context.Context, req *connect.Request[atollv1.RevokeCertificateRequest]) (*connect.Response[atollv1.Certificate], error) {
+	return c.revokeCertificate.CallUnary(ctx, req)
+}
+
+// ReplaceAuthority calls atoll.v1.MemberService.ReplaceAuthority.
+func (c *memberServiceClient) ReplaceAuthority(ctx context.Context, req *connect.Request[atollv1.ReplaceAuthorityRequest]) (*connect.Response[atollv1.ListCertificatesResponse], error) {
+	return c.replaceAuthority.CallUnary(ctx, req)
+}
+
+// ShareAuthority calls atoll.v1.MemberService.ShareAuthority.
+func (c *memberServiceClient) ShareAuthority(ctx context.Context, req *connect.Request[atollv1.ShareAuthorityRequest]) (*connect.Response[atollv1.ShareAuthorityResponse], error) {
+	return c.shareAuthority.CallUnary(ctx, req)
+}
+
+// ListTokens calls atoll.v1.MemberService.ListTokens.
+func (c *memberServiceClient) ListTokens(ctx context.Context, req *connect.Request[atollv1.ListTokensRequest]) (*connect.Response[atollv1.ListTokensResponse], error) {
+	return c.listTokens.CallUnary(ctx, req)
+}
+
+// RevokeToken calls atoll.v1.MemberService.RevokeToken.
+func (c *memberServiceClient) RevokeToken(ctx context.Context, req *connect.Request[atollv1.RevokeTokenRequest]) (*connect.Response[atollv1.RevokeTokenResponse], error) {
+	return c.revokeToken.CallUnary(ctx, req)
+}
+
 // BackupCluster calls atoll.v1.MemberService.BackupCluster.
 func (c *memberServiceClient) BackupCluster(ctx context.Context, req *connect.Request[atollv1.BackupClusterRequest]) (*connect.ServerStreamForClient[atollv1.BackupClusterResponse], error) {
 	return c.backupCluster.CallServerStream(ctx, req)
@@ -683,6 +793,20 @@ type MemberServiceHandler interface {
 	LeaveOffice(context.Context, *connect.Request[atollv1.LeaveOfficeRequest]) (*connect.Response[atollv1.LeaveOfficeResponse], error)
 	// RenewCertificate gives the calling member a new certificate.
 	RenewCertificate(context.Context, *connect.Request[atollv1.RenewCertificateRequest]) (*connect.Response[atollv1.RenewCertificateResponse], error)
+	// ListCertificates lists whose certificates there are that have not expired.
+	ListCertificates(context.Context, *connect.Request[atollv1.ListCertificatesRequest]) (*connect.Response[atollv1.ListCertificatesResponse], error)
+	// RevokeCertificate makes void all certificates that a server or a user has: its
+	// connections are ended and refused from then on. A user may get a new one; a server
+	// has to join anew.
+	RevokeCertificate(context.Context, *connect.Request[atollv1.RevokeCertificateRequest]) (*connect.Response[atollv1.Certificate], error)
+	// ReplaceAuthority has a new authority take the place of the cluster's: all servers
+	// learn of it, get certificates of it, and forget the old one.
+	ReplaceAuthority(context.Context, *connect.Request[atollv1.ReplaceAuthorityRequest]) (*connect.Response[atollv1.ListCertificatesResponse], error)
+	// ShareAuthority gives the key of an authority to a controller.
+	ShareAuthority(context.Context, *connect.Request[atollv1.ShareAuthorityRequest]) (*connect.Response[atollv1.ShareAuthorityResponse], error)
+	// ListTokens lists the join tokens that can be used, and RevokeToken takes one back.
+	ListTokens(context.Context, *connect.Request[atollv1.ListTokensRequest]) (*connect.Response[atollv1.ListTokensResponse], error)
+	RevokeToken(context.Context, *connect.Request[atollv1.RevokeTokenRequest]) (*connect.Response[atollv1.RevokeTokenResponse], error)
 	// BackupCluster sends the cluster's metadata as one file.
 	BackupCluster(context.Context, *connect.Request[atollv1.BackupClusterRequest], *connect.ServerStream[atollv1.BackupClusterResponse]) error
 	// ListEvents sends what happened, oldest first, and goes on if asked to: then the
@@ -735,6 +859,42 @@ func NewMemberServiceHandler(svc MemberServiceHandler, opts ...connect.HandlerOp
 		connect.WithSchema(memberServiceMethods.ByName("RenewCertificate")),
 		connect.WithHandlerOptions(opts...),
 	)
+	memberServiceListCertificatesHandler := connect.NewUnaryHandler(
+		MemberServiceListCertificatesProcedure,
+		svc.ListCertificates,
+		connect.WithSchema(memberServiceMethods.ByName("ListCertificates")),
+		connect.WithHandlerOptions(opts...),
+	)
+	memberServiceRevokeCertificateHandler := connect.NewUnaryHandler(
+		MemberServiceRevokeCertificateProcedure,
+		svc.RevokeCertificate,
+		connect.WithSchema(memberServiceMethods.ByName("RevokeCertificate")),
+		connect.WithHandlerOptions(opts...),
+	)
+	memberServiceReplaceAuthorityHandler := connect.NewUnaryHandler(
+		MemberServiceReplaceAuthorityProcedure,
+		svc.ReplaceAuthority,
+		connect.WithSchema(memberServiceMethods.ByName("ReplaceAuthority")),
+		connect.WithHandlerOptions(opts...),
+	)
+	memberServiceShareAuthorityHandler := connect.NewUnaryHandler(
+		MemberServiceShareAuthorityProcedure,
+		svc.ShareAuthority,
+		connect.WithSchema(memberServiceMethods.ByName("ShareAuthority")),
+		connect.WithHandlerOptions(opts...),
+	)
+	memberServiceListTokensHandler := connect.NewUnaryHandler(
+		MemberServiceListTokensProcedure,
+		svc.ListTokens,
+		connect.WithSchema(memberServiceMethods.ByName("ListTokens")),
+		connect.WithHandlerOptions(opts...),
+	)
+	memberServiceRevokeTokenHandler := connect.NewUnaryHandler(
+		MemberServiceRevokeTokenProcedure,
+		svc.RevokeToken,
+		connect.WithSchema(memberServiceMethods.ByName("RevokeToken")),
+		connect.WithHandlerOptions(opts...),
+	)
 	memberServiceBackupClusterHandler := connect.NewServerStreamHandler(
 		MemberServiceBackupClusterProcedure,
 		svc.BackupCluster,
@@ -767,6 +927,18 @@ func NewMemberServiceHandler(svc MemberServiceHandler, opts ...connect.HandlerOp
 			memberServiceLeaveOfficeHandler.ServeHTTP(w, r)
 		case MemberServiceRenewCertificateProcedure:
 			memberServiceRenewCertificateHandler.ServeHTTP(w, r)
+		case MemberServiceListCertificatesProcedure:
+			memberServiceListCertificatesHandler.ServeHTTP(w, r)
+		case MemberServiceRevokeCertificateProcedure:
+			memberServiceRevokeCertificateHandler.ServeHTTP(w, r)
+		case MemberServiceReplaceAuthorityProcedure:
+			memberServiceReplaceAuthorityHandler.ServeHTTP(w, r)
+		case MemberServiceShareAuthorityProcedure:
+			memberServiceShareAuthorityHandler.ServeHTTP(w, r)
+		case MemberServiceListTokensProcedure:
+			memberServiceListTokensHandler.ServeHTTP(w, r)
+		case MemberServiceRevokeTokenProcedure:
+			memberServiceRevokeTokenHandler.ServeHTTP(w, r)
 		case MemberServiceBackupClusterProcedure:
 			memberServiceBackupClusterHandler.ServeHTTP(w, r)
 		case MemberServiceListEventsProcedure:
@@ -806,6 +978,30 @@ func (UnimplementedMemberServiceHandler) RenewCertificate(context.Context, *conn
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.RenewCertificate is not implemented"))
 }
 
+func (UnimplementedMemberServiceHandler) ListCertificates(context.Context, *connect.Request[atollv1.ListCertificatesRequest]) (*connect.Response[atollv1.ListCertificatesResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.ListCertificates is not implemented"))
+}
+
+func (UnimplementedMemberServiceHandler) RevokeCertificate(context.Context, *connect.Request[atollv1.RevokeCertificateRequest]) (*connect.Response[atollv1.Certificate], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.RevokeCertificate is not implemented"))
+}
+
+func (UnimplementedMemberServiceHandler) ReplaceAuthority(context.Context, *connect.Request[atollv1.ReplaceAuthorityRequest]) (*connect.Response[atollv1.ListCertificatesResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.ReplaceAuthority is not implemented"))
+}
+
+func (UnimplementedMemberServiceHandler) ShareAuthority(context.Context, *connect.Request[atollv1.ShareAuthorityRequest]) (*connect.Response[atollv1.ShareAuthorityResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.ShareAuthority is not implemented"))
+}
+
+func (UnimplementedMemberServiceHandler) ListTokens(context.Context, *connect.Request[atollv1.ListTokensRequest]) (*connect.Response[atollv1.ListTokensResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.ListTokens is not implemented"))
+}
+
+func (UnimplementedMemberServiceHandler) RevokeToken(context.Context, *connect.Request[atollv1.RevokeTokenRequest]) (*connect.Response[atollv1.RevokeTokenResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.RevokeToken is not implemented"))
+}
+
 func (UnimplementedMemberServiceHandler) BackupCluster(context.Context, *connect.Request[atollv1.BackupClusterRequest], *connect.ServerStream[atollv1.BackupClusterResponse]) error {
 	return connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MemberService.BackupCluster is not implemented"))
 }
@@ -836,6 +1032,9 @@ type VolumeServiceClient interface {
 	// segment nothing is left but a copy that may lack the last writes. What was
 	// answered as durable is lost if that copy's disk did not tell the truth.
 	RecoverVolume(context.Context, *connect.Request[atollv1.RecoverVolumeRequest]) (*connect.Response[atollv1.Volume], error)
+	// Makes another server the owner of a medium of any kind. Clients of NBD and Redis stay
+	// connected, and wait for a moment.
+	MoveVolume(context.Context, *connect.Request[atollv1.MoveVolumeRequest]) (*connect.Response[atollv1.Volume], error)
 }
 
 // NewVolumeServiceClient constructs a client for the atoll.v1.VolumeService service. By default, it
@@ -897,6 +1096,12 @@ func NewVolumeServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(volumeServiceMethods.ByName("RecoverVolume")),
 			connect.WithClientOptions(opts...),
 		),
+		moveVolume: connect.NewClient[atollv1.MoveVolumeRequest, atollv1.Volume](
+			httpClient,
+			baseURL+VolumeServiceMoveVolumeProcedure,
+			connect.WithSchema(volumeServiceMethods.ByName("MoveVolume")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -910,6 +1115,7 @@ type volumeServiceClient struct {
 	checkVolume   *connect.Client[atollv1.CheckVolumeRequest, atollv1.CheckVolumeResponse]
 	setRedundancy *connect.Client[atollv1.SetRedundancyRequest, atollv1.Volume]
 	recoverVolume *connect.Client[atollv1.RecoverVolumeRequest, atollv1.Volume]
+	moveVolume    *connect.Client[atollv1.MoveVolumeRequest, atollv1.Volume]
 }
 
 // CreateVolume calls atoll.v1.VolumeService.CreateVolume.
@@ -952,6 +1158,11 @@ func (c *volumeServiceClient) RecoverVolume(ctx context.Context, req *connect.Re
 	return c.recoverVolume.CallUnary(ctx, req)
 }
 
+// MoveVolume calls atoll.v1.VolumeService.MoveVolume.
+func (c *volumeServiceClient) MoveVolume(ctx context.Context, req *connect.Request[atollv1.MoveVolumeRequest]) (*connect.Response[atollv1.Volume], error) {
+	return c.moveVolume.CallUnary(ctx, req)
+}
+
 // VolumeServiceHandler is an implementation of the atoll.v1.VolumeService service.
 type VolumeServiceHandler interface {
 	CreateVolume(context.Context, *connect.Request[atollv1.CreateVolumeRequest]) (*connect.Response[atollv1.Volume], error)
@@ -970,6 +1181,9 @@ type VolumeServiceHandler interface {
 	// segment nothing is left but a copy that may lack the last writes. What was
 	// answered as durable is lost if that copy's disk did not tell the truth.
 	RecoverVolume(context.Context, *connect.Request[atollv1.RecoverVolumeRequest]) (*connect.Response[atollv1.Volume], error)
+	// Makes another server the owner of a medium of any kind. Clients of NBD and Redis stay
+	// connected, and wait for a moment.
+	MoveVolume(context.Context, *connect.Request[atollv1.MoveVolumeRequest]) (*connect.Response[atollv1.Volume], error)
 }
 
 // NewVolumeServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -1027,6 +1241,12 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 		connect.WithSchema(volumeServiceMethods.ByName("RecoverVolume")),
 		connect.WithHandlerOptions(opts...),
 	)
+	volumeServiceMoveVolumeHandler := connect.NewUnaryHandler(
+		VolumeServiceMoveVolumeProcedure,
+		svc.MoveVolume,
+		connect.WithSchema(volumeServiceMethods.ByName("MoveVolume")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/atoll.v1.VolumeService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case VolumeServiceCreateVolumeProcedure:
@@ -1045,6 +1265,8 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 			volumeServiceSetRedundancyHandler.ServeHTTP(w, r)
 		case VolumeServiceRecoverVolumeProcedure:
 			volumeServiceRecoverVolumeHandler.ServeHTTP(w, r)
+		case VolumeServiceMoveVolumeProcedure:
+			volumeServiceMoveVolumeHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -1084,6 +1306,10 @@ func (UnimplementedVolumeServiceHandler) SetRedundancy(context.Context, *connect
 
 func (UnimplementedVolumeServiceHandler) RecoverVolume(context.Context, *connect.Request[atollv1.RecoverVolumeRequest]) (*connect.Response[atollv1.Volume], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.RecoverVolume is not implemented"))
+}
+
+func (UnimplementedVolumeServiceHandler) MoveVolume(context.Context, *connect.Request[atollv1.MoveVolumeRequest]) (*connect.Response[atollv1.Volume], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.MoveVolume is not implemented"))
 }
 
 // VersionServiceClient is a client for the atoll.v1.VersionService service.
@@ -1621,6 +1847,8 @@ type NamespaceServiceClient interface {
 	SetProperties(context.Context, *connect.Request[atollv1.SetPropertiesRequest]) (*connect.Response[atollv1.Entry], error)
 	// SetLimits changes a volume's limits of operations and bytes per second.
 	SetLimits(context.Context, *connect.Request[atollv1.SetLimitsRequest]) (*connect.Response[atollv1.Limits], error)
+	// SetQuota changes how much a medium, or all that a user owns, may take.
+	SetQuota(context.Context, *connect.Request[atollv1.SetQuotaRequest]) (*connect.Response[atollv1.Quota], error)
 }
 
 // NewNamespaceServiceClient constructs a client for the atoll.v1.NamespaceService service. By
@@ -1682,6 +1910,12 @@ func NewNamespaceServiceClient(httpClient connect.HTTPClient, baseURL string, op
 			connect.WithSchema(namespaceServiceMethods.ByName("SetLimits")),
 			connect.WithClientOptions(opts...),
 		),
+		setQuota: connect.NewClient[atollv1.SetQuotaRequest, atollv1.Quota](
+			httpClient,
+			baseURL+NamespaceServiceSetQuotaProcedure,
+			connect.WithSchema(namespaceServiceMethods.ByName("SetQuota")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -1695,6 +1929,7 @@ type namespaceServiceClient struct {
 	changeOwner     *connect.Client[atollv1.ChangeOwnerRequest, atollv1.Entry]
 	setProperties   *connect.Client[atollv1.SetPropertiesRequest, atollv1.Entry]
 	setLimits       *connect.Client[atollv1.SetLimitsRequest, atollv1.Limits]
+	setQuota        *connect.Client[atollv1.SetQuotaRequest, atollv1.Quota]
 }
 
 // MakeDirectory calls atoll.v1.NamespaceService.MakeDirectory.
@@ -1737,6 +1972,11 @@ func (c *namespaceServiceClient) SetLimits(ctx context.Context, req *connect.Req
 	return c.setLimits.CallUnary(ctx, req)
 }
 
+// SetQuota calls atoll.v1.NamespaceService.SetQuota.
+func (c *namespaceServiceClient) SetQuota(ctx context.Context, req *connect.Request[atollv1.SetQuotaRequest]) (*connect.Response[atollv1.Quota], error) {
+	return c.setQuota.CallUnary(ctx, req)
+}
+
 // NamespaceServiceHandler is an implementation of the atoll.v1.NamespaceService service.
 type NamespaceServiceHandler interface {
 	MakeDirectory(context.Context, *connect.Request[atollv1.MakeDirectoryRequest]) (*connect.Response[atollv1.Entry], error)
@@ -1750,6 +1990,8 @@ type NamespaceServiceHandler interface {
 	SetProperties(context.Context, *connect.Request[atollv1.SetPropertiesRequest]) (*connect.Response[atollv1.Entry], error)
 	// SetLimits changes a volume's limits of operations and bytes per second.
 	SetLimits(context.Context, *connect.Request[atollv1.SetLimitsRequest]) (*connect.Response[atollv1.Limits], error)
+	// SetQuota changes how much a medium, or all that a user owns, may take.
+	SetQuota(context.Context, *connect.Request[atollv1.SetQuotaRequest]) (*connect.Response[atollv1.Quota], error)
 }
 
 // NewNamespaceServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -1807,6 +2049,12 @@ func NewNamespaceServiceHandler(svc NamespaceServiceHandler, opts ...connect.Han
 		connect.WithSchema(namespaceServiceMethods.ByName("SetLimits")),
 		connect.WithHandlerOptions(opts...),
 	)
+	namespaceServiceSetQuotaHandler := connect.NewUnaryHandler(
+		NamespaceServiceSetQuotaProcedure,
+		svc.SetQuota,
+		connect.WithSchema(namespaceServiceMethods.ByName("SetQuota")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/atoll.v1.NamespaceService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case NamespaceServiceMakeDirectoryProcedure:
@@ -1825,6 +2073,8 @@ func NewNamespaceServiceHandler(svc NamespaceServiceHandler, opts ...connect.Han
 			namespaceServiceSetPropertiesHandler.ServeHTTP(w, r)
 		case NamespaceServiceSetLimitsProcedure:
 			namespaceServiceSetLimitsHandler.ServeHTTP(w, r)
+		case NamespaceServiceSetQuotaProcedure:
+			namespaceServiceSetQuotaHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -1864,6 +2114,10 @@ func (UnimplementedNamespaceServiceHandler) SetProperties(context.Context, *conn
 
 func (UnimplementedNamespaceServiceHandler) SetLimits(context.Context, *connect.Request[atollv1.SetLimitsRequest]) (*connect.Response[atollv1.Limits], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.NamespaceService.SetLimits is not implemented"))
+}
+
+func (UnimplementedNamespaceServiceHandler) SetQuota(context.Context, *connect.Request[atollv1.SetQuotaRequest]) (*connect.Response[atollv1.Quota], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.NamespaceService.SetQuota is not implemented"))
 }
 
 // TrashServiceClient is a client for the atoll.v1.TrashService service.

@@ -305,6 +305,11 @@ func (b *Backend) Limits(path string) string {
 // showLimits writes limits without protobuf's random spaces.
 func showLimits(l *atollv1.Limits) string { return strings.ReplaceAll(l.String(), "  ", " ") }
 
+// SetQuota implements api.Names.
+func (b *Backend) SetQuota(ctx context.Context, _ *atollv1.SetQuotaRequest) (*atollv1.Quota, error) {
+	return nil, b.begin(ctx, "SetQuota")
+}
+
 // SetLimits implements api.Names.
 func (b *Backend) SetLimits(ctx context.Context, r *atollv1.SetLimitsRequest) (*atollv1.Limits, error) {
 	if err := b.begin(ctx, "SetLimits"); err != nil {

@@ -1,0 +1,156 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// Certificate is what the cluster knows of the certificates of a server or a user: of
+// the newest one, and whether those that there are were revoked.
+type Certificate struct {
+	Server  string    `json:"server,omitempty"` // its id; or else
+	User    string    `json:"user,omitempty"`
+	Host    string    `json:"host,omitempty"` // of the server
+	Issued  time.Time `json:"issued,omitzero"`
+	Expires time.Time `json:"expires"`
+	// By is the authority of the one that a server shows, Knows the next one that it is
+	// ready for, by their hashes.
+	By    string `json:"by,omitempty"`
+	Knows string `json:"knows,omitempty"`
+	// Revoked: what was issued until then is void. A server gets no new one; a user may.
+	Revoked time.Time `json:"revoked,omitzero"`
+
+	Rev int64 `json:"-"`
+}
+
+// Subject returns whose certificates these are: "server/ID" or "user/NAME".
+func (c *Certificate) Subject() string {
+	if c.Server != "" {
+		return "server/" + c.Server
+	}
+	return "user/" + c.User
+}
+
+// Valid reports whether one was issued that was not revoked.
+func (c *Certificate) Valid() bool {
+	return c.Revoked.IsZero() || c.Server == "" && c.Issued.After(c.Revoked)
+}
+
+func decodeCertificate(kv KeyValue) (Certificate, error) {
+	var c Certificate
+	err := decode(kv, &c)
+	c.Rev = kv.Mod
+	return c, err
+}
+
+// NoteCertificate records that a certificate is issued, before it is given out, and
+// returns when: that is later than n.Issued if others were revoked in the same second.
+// ErrDenied for a server whose certificates were revoked. It forgets what has expired.
+func (c *Catalog) NoteCertificate(ctx context.Context, n Certificate) (time.Time, error) {
+	n.Issued = n.Issued.UTC().Truncate(time.Second)
+	at := n.Issued
+	_, err := c.changeCertificate(ctx, n, func(have *Certificate) (secrets bool, err error) {
+		if n.Server != "" && !have.Revoked.IsZero() {
+			return false, fmt.Errorf("it was revoked at %s: %w", have.Revoked.Format(time.DateTime), atoll.ErrDenied)
+		}
+		if n.Host != "" {
+			have.Host = n.Host
+		}
+		if n.By != "" {
+			have.By, have.Knows = n.By, n.Knows
+		}
+		if at = n.Issued; !at.After(have.Revoked) {
+			at = have.Revoked.Add(time.Second)
+		}
+		if at.After(have.Issued) {
+			have.Issued = at
+		}
+		if n.Expires.After(have.Expires) {
+			have.Expires = n.Expires.UTC()
+		}
+		return false, nil
+	})
+	return at, err
+}
+
+// RevokeCertificate makes all certificates void that a server or user has; until is the
+// end of the last one that may be unknown. With those of a server go the secrets that
+// all servers share. It returns when this process knows it.
+func (c *Catalog) RevokeCertificate(ctx context.Context, n Certificate, until time.Time) (Certificate, error) {
+	return c.changeCertificate(ctx, n, func(have *Certificate) (secrets bool, err error) {
+		have.Revoked = now().UTC().Truncate(time.Second)
+		if have.Issued.After(have.Revoked) { // by a clock that is ahead
+			have.Revoked = have.Issued
+		}
+		if until.After(have.Expires) {
+			have.Expires = until.UTC()
+		}
+		return n.Server != "", nil
+	})
+}
+
+func (c *Catalog) changeCertificate(ctx context.Context, n Certificate, change func(*Certificate) (secrets bool, err error)) (Certificate, error) {
+	ctx, done := bound(ctx)
+	defer done()
+	key := certPrefix + n.Subject()
+	fail := func(err error) (Certificate, error) {
+		return Certificate{}, fmt.Errorf("certificate of %s: %w", n.Subject(), err)
+	}
+	for range maxRaces {
+		got, err := c.read(ctx, key)
+		if err != nil {
+			return fail(err)
+		}
+		have := Certificate{Server: n.Server, User: n.User}
+		if got[0].Mod != 0 {
+			if have, err = decodeCertificate(got[0]); err != nil {
+				return fail(err)
+			}
+		}
+		secrets, err := change(&have)
+		if err != nil {
+			return fail(err)
+		}
+		w := c.mark()
+		t := Txn{If: []Cmp{{Key: key, Rev: got[0].Mod}}, Then: []Op{{Key: key, Value: encode(w, have)}}, Read: []string{key}}
+		if secrets {
+			kvs, _, err := c.scan(ctx, secretPrefix, "", 0)
+			if err != nil {
+				return fail(err)
+			}
+			for _, kv := range kvs {
+				t.Then = append(t.Then, Op{Key: kv.Key, Delete: true})
+			}
+		}
+		res, ok, err := c.commit(ctx, w, t)
+		if err != nil {
+			return fail(err)
+		}
+		if ok {
+			c.await(ctx, res.Rev)
+			have.Rev = res.Rev
+			return have, c.dropCertificates(ctx)
+		}
+	}
+	return fail(atoll.ErrConflict)
+}
+
+// keepExpired is how long certificates are listed that have expired: clocks differ.
+const keepExpired = 24 * time.Hour
+
+// dropCertificates forgets those that have expired.
+func (c *Catalog) dropCertificates(ctx context.Context) error {
+	for subject, old := range c.State().Certificates {
+		if now().Sub(old.Expires) < keepExpired {
+			continue
+		}
+		key := certPrefix + subject
+		if _, _, err := c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Rev: old.Rev}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}}); err != nil {
+			return fmt.Errorf("forget certificate of %s, which has expired: %w", subject, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,80 @@
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// Usage is what a medium takes, as its owner last told: one copy of what it and its
+// versions refer to.
+type Usage struct {
+	Bytes int64 `json:"bytes"`
+}
+
+// usageKey is under the name of the user to whom the medium belongs, so that what
+// one user has can be summed up without looking at all others.
+func usageKey(user string, id atoll.MediumID) string {
+	return usagePrefix + cmp.Or(user, Root) + "/" + id.String()
+}
+
+// ReportUsage records what a medium takes. ErrConflict when its record was changed since
+// it was read as m: the medium may be gone, or somebody else's.
+func (c *Catalog) ReportUsage(ctx context.Context, m Medium, bytes int64) error {
+	ctx, done := bound(ctx)
+	defer done()
+	w, key := c.mark(), recordKey(m.ID)
+	_, ok, err := c.commit(ctx, w, Txn{
+		If: []Cmp{{Key: key, Rev: m.Rev}}, Then: []Op{{Key: usageKey(m.Owner, m.ID), Value: encode(w, Usage{bytes})}}, Read: []string{usageKey(m.Owner, m.ID)},
+	})
+	if err == nil && !ok {
+		err = atoll.ErrConflict
+	}
+	if err != nil {
+		return fmt.Errorf("record what medium %v takes: %w", m.ID, err)
+	}
+	return nil
+}
+
+// Usages returns what the media of a user take, those in the trash, too, as far as
+// it was told.
+func (c *Catalog) Usages(ctx context.Context, user string) (map[atoll.MediumID]int64, error) {
+	ctx, done := bound(ctx)
+	defer done()
+	prefix := usageKey(user, 0)
+	prefix = prefix[:strings.LastIndexByte(prefix, '/')+1]
+	kvs, _, err := c.scan(ctx, prefix, "", 0)
+	if err != nil {
+		return nil, fmt.Errorf("sum up what user %q has: %w", user, err)
+	}
+	out := make(map[atoll.MediumID]int64, len(kvs))
+	for _, kv := range kvs {
+		id, err := atoll.ParseMediumID(kv.Key[len(prefix):])
+		var u Usage
+		if err == nil {
+			err = decode(kv, &u)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("sum up what user %q has: %w", user, err)
+		}
+		out[id] = u.Bytes
+	}
+	return out, nil
+}
+
+// hand lists the writes by which a medium's usage goes over to another user.
+func (c *Catalog) hand(ctx context.Context, w string, id atoll.MediumID, from, to string) ([]Op, error) {
+	old := usageKey(from, id)
+	got, err := c.read(ctx, old)
+	if err != nil || got[0].Mod == 0 {
+		return nil, err
+	}
+	var u Usage
+	if err := decode(got[0], &u); err != nil {
+		return nil, err
+	}
+	return []Op{{Key: old, Delete: true}, {Key: usageKey(to, id), Value: encode(w, u)}}, nil
+}

@@ -1,0 +1,70 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/files"
+)
+
+func (a *App) fileTrash() *cobra.Command {
+	var days int
+	var back string
+	cmd := &cobra.Command{
+		Use:   "trash NAME",
+		Short: "Keep removed files for some days, or put them back",
+		Long: `Tell or set for how many days a file system keeps the files that are removed or replaced.
+They are in its directory .trash, in one for each hour (UTC), until then or until they are
+removed there. --put-back moves all of an hour to where it was.`,
+		Example: "  atoll fs trash photos --days 7\n  atoll fs ls photos:/.trash\n  atoll fs trash photos --put-back 2026-12-24-18",
+		Args:    exactArgs(1, "a file system's name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			s, err := wantFile(args[0] + ":/")
+			if err != nil {
+				return err
+			}
+			if set := cmd.Flags().Changed("days"); set && back != "" || days < 0 {
+				return usagef("want --days with 0 or more, or --put-back with an hour")
+			}
+			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+				t := files.At(c.Do, s.name)
+				var now files.Trash
+				switch {
+				case back != "":
+					now, err = t.PutBack(ctx, back)
+				case cmd.Flags().Changed("days"):
+					now, err = t.SetTrash(ctx, days)
+				default:
+					now, err = t.Trash(ctx)
+				}
+				if err != nil {
+					return err
+				}
+				return a.printTrash(s.name, now, back != "")
+			})
+		},
+	}
+	cmd.Flags().IntVar(&days, "days", 0, "how long to keep removed files; 0: not at all")
+	cmd.Flags().StringVar(&back, "put-back", "", "hour, as a directory in .trash is called")
+	return cmd
+}
+
+func (a *App) printTrash(name string, t files.Trash, back bool) error {
+	switch {
+	case a.output != "table":
+		return a.plain(t)
+	case back:
+		fmt.Fprintf(a.Out, "%s put back\n", plural(t.Back, "file or directory", "files and directories"))
+		if t.Left > 0 {
+			a.hint("%d stay in .trash: their place is taken or gone", t.Left)
+		}
+	case t.Days == 0:
+		fmt.Fprintf(a.Out, "%s keeps no removed files\n", name)
+	default:
+		fmt.Fprintf(a.Out, "%s keeps removed files for %s\n", name, count(t.Days, "day"))
+	}
+	return nil
+}

@@ -1,0 +1,35 @@
+package http
+
+import (
+	"strconv"
+	"time"
+
+	"github.com/atollstore/atoll/internal/files"
+)
+
+const dayLong = 24 * time.Hour
+
+// trash tells for how long a file system keeps what is removed.
+func (q *request) trash() error {
+	return q.answer(files.Trash{Days: int(q.c.Trash() / dayLong)})
+}
+
+// setTrash answers PATCH: it sets that, or puts back what was removed in an hour.
+func (q *request) setTrash() error {
+	query := q.r.URL.Query()
+	if hour := query.Get("back"); hour != "" {
+		back, left, err := q.c.PutBack(q.ctx, hour)
+		if err != nil {
+			return q.about("", err)
+		}
+		return q.answer(files.Trash{Days: int(q.c.Trash() / dayLong), Back: back, Left: left})
+	}
+	days, err := strconv.ParseUint(query.Get("days"), 10, 15)
+	if err != nil {
+		return invalid("days (want a number up to 32767, or 0 to keep nothing)", query.Get("days"))
+	}
+	if err := q.c.SetTrash(time.Duration(days) * dayLong); err != nil {
+		return q.about("", err)
+	}
+	return q.trash()
+}

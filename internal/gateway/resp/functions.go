@@ -1,0 +1,457 @@
+package resp
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	lua "github.com/yuin/gopher-lua"
+	"github.com/yuin/gopher-lua/parse"
+
+	"github.com/atollstore/atoll/internal/medium/db"
+)
+
+//lint:file-ignore ST1005 errors are worded as Redis does
+
+// Functions lie in libraries, which belong to the selected database: FUNCTION LOAD makes them
+// durable, and versions and clones of the database have them.
+
+// libraries are those of a database, read into the machine.
+type libraries struct {
+	vm     *lua.LState          // that their functions are of
+	list   []*library           // by name
+	byName map[string]*function // in lower case
+}
+
+type library struct {
+	name, text string
+	functions  []*function
+}
+
+type function struct {
+	name, about string
+	flags       []string
+	call        *lua.LFunction
+}
+
+const functionFlags = " no-writes allow-oom allow-stale no-cluster allow-cross-slot-keys "
+
+// librariesMagic begins what FUNCTION DUMP returns, in front of a list of texts as JSON,
+// in base64 as they may hold any bytes.
+const librariesMagic = "ATOLFN1 "
+
+// named reports whether libraries and functions may have a name.
+func named(name string) bool {
+	return name != "" && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_") == ""
+}
+
+// libraries returns those of the database that c has selected.
+func (r *scripts) libraries(c *conn, tx *db.Tx) (*libraries, error) {
+	if l := r.libs[c.db.DB]; l != nil && l.vm == r.vm {
+		return l, nil
+	}
+	all := &libraries{byName: make(map[string]*function)}
+	texts := tx.Libraries()
+	for _, name := range slices.Sorted(maps.Keys(texts)) {
+		l, err := r.read(c, tx, texts[name])
+		if err != nil {
+			return nil, fmt.Errorf("library %s: %w", name, err)
+		}
+		all.add(l)
+	}
+	if all.vm = r.vm; all.vm == nil { // there are none
+		return all, nil
+	}
+	if r.libs == nil {
+		r.libs = make(map[*db.DB]*libraries)
+	}
+	maps.DeleteFunc(r.libs, func(d *db.DB, l *libraries) bool { return d.Err() != nil || l.vm != r.vm })
+	r.libs[c.db.DB] = all
+	return all, nil
+}
+
+func (all *libraries) add(l *library) {
+	all.list = append(all.list, l)
+	for _, f := range l.functions {
+		all.byName[strings.ToLower(f.name)] = f
+	}
+}
+
+// read runs the text of a library, which registers its functions.
+func (r *scripts) read(c *conn, tx *db.Tx, text string) (*library, error) {
+	line, code, _ := strings.Cut(text, "\n")
+	engine, options, _ := strings.Cut(strings.TrimPrefix(line, "#!"), " ")
+	words, ok := splitArgs([]byte(options))
+	switch {
+	case !strings.HasPrefix(line, "#!"):
+		return nil, fmt.Errorf("Missing library metadata")
+	case !ok:
+		return nil, fmt.Errorf("Invalid library metadata")
+	case !strings.EqualFold(engine, "lua"):
+		return nil, fmt.Errorf("Engine '%s' not found", engine)
+	}
+	lib := &library{text: text}
+	for _, word := range words {
+		name, ok := strings.CutPrefix(string(word), "name=")
+		if !ok {
+			return nil, fmt.Errorf("Invalid metadata value given: %s", word)
+		}
+		if lib.name != "" {
+			return nil, fmt.Errorf("Invalid metadata value, name argument was given multiple times")
+		}
+		lib.name = name
+	}
+	if lib.name == "" {
+		return nil, fmt.Errorf("Library name was not given")
+	}
+	if !named(lib.name) {
+		return nil, fmt.Errorf("Library names can only contain letters, numbers, or underscores(_) and must be at least one character long")
+	}
+	chunk, err := parse.Parse(strings.NewReader("\n"+code), "user_function")
+	var proto *lua.FunctionProto
+	if err == nil {
+		proto, err = lua.Compile(chunk, "user_function")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("Error compiling function: %s", strings.TrimSpace(err.Error()))
+	}
+	r.loading = lib
+	defer func() { r.loading = nil }()
+	var names *lua.LTable
+	_, _, failed, err := r.protected(c, tx, func(l *lua.LState) int {
+		f := l.NewFunctionFromProto(proto)
+		f.Env = r.env(nil, nil)
+		f.Env.RawSetString("KEYS", lua.LNil)
+		f.Env.RawSetString("ARGV", lua.LNil)
+		names = f.Env.Metatable.(*lua.LTable)
+		names.RawSetString("__index", r.loader())
+		l.Push(f)
+		return 0
+	})
+	if names != nil { // from now on functions see what scripts do
+		names.RawSetString("__index", r.safe)
+	}
+	if failed != nil {
+		text, _, _ := strings.Cut(scriptError(failed, "user_function", ""), " script: ")
+		err = fmt.Errorf("Error registering functions: @%s", strings.TrimPrefix(text, "ERR "))
+	}
+	if err == nil && len(lib.functions) == 0 {
+		err = fmt.Errorf("No functions registered")
+	}
+	return lib, err
+}
+
+// loader makes the global names that a library sees while it is loaded.
+func (r *scripts) loader() *lua.LTable {
+	l := r.vm
+	api := l.SetFuncs(l.NewTable(), map[string]lua.LGFunction{"register_function": r.register, "log": r.library()["log"]})
+	setConstants(api)
+	m := l.NewTable()
+	m.RawSetString("__index", r.safe.Metatable.(*lua.LTable).RawGetString("__index")) // which tells what is missing
+	m.RawSetString("__newindex", l.GetGlobal("readonly"))
+	m.RawSetString("__metatable", lua.LFalse)
+	api.Metatable = m
+	names := l.NewTable()
+	names.RawSetString("redis", api)
+	names.Metatable = r.safe.Metatable
+	return names
+}
+
+// register is redis.register_function.
+func (r *scripts) register(l *lua.LState) int {
+	f := &function{}
+	switch t, ok := l.Get(1).(*lua.LTable); {
+	case r.loading == nil: // a library may have kept it
+		l.RaiseError("redis.register_function can only be called on FUNCTION LOAD command")
+	case ok && l.GetTop() == 1:
+		t.ForEach(func(k, v lua.LValue) { f.set(l, lua.LVAsString(k), v) })
+	case l.GetTop() == 1:
+		l.RaiseError("calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).")
+	case l.GetTop() == 2:
+		if _, ok := l.Get(1).(lua.LString); !ok {
+			l.RaiseError("first argument to redis.register_function must be a string")
+		}
+		if _, ok := l.Get(2).(*lua.LFunction); !ok {
+			l.RaiseError("second argument to redis.register_function must be a function")
+		}
+		f.set(l, "function_name", l.Get(1))
+		f.set(l, "callback", l.Get(2))
+	default:
+		l.RaiseError("wrong number of arguments to redis.register_function")
+	}
+	switch {
+	case f.name == "" && l.GetTop() == 1:
+		l.RaiseError("redis.register_function must get a function name argument")
+	case f.call == nil:
+		l.RaiseError("redis.register_function must get a callback argument")
+	case !named(f.name):
+		l.RaiseError("Library names can only contain letters, numbers, or underscores(_) and must be at least one character long")
+	case slices.ContainsFunc(r.loading.functions, func(o *function) bool { return strings.EqualFold(o.name, f.name) }):
+		l.RaiseError("Function already exists in the library")
+	}
+	r.loading.functions = append(r.loading.functions, f)
+	return 0
+}
+
+// set takes one of the things that are said about a function.
+func (f *function) set(l *lua.LState, what string, v lua.LValue) {
+	text, isText := v.(lua.LString)
+	switch what {
+	case "function_name", "description":
+		if !isText {
+			l.RaiseError("%s argument given to redis.register_function must be a string", what)
+		}
+		if what == "description" {
+			f.about = string(text)
+		} else {
+			f.name = string(text)
+		}
+	case "callback":
+		call, ok := v.(*lua.LFunction)
+		if !ok {
+			l.RaiseError("callback argument given to redis.register_function must be a function")
+		}
+		f.call = call
+	case "flags":
+		list, ok := v.(*lua.LTable)
+		if !ok {
+			l.RaiseError("flags argument to redis.register_function must be a table representing function flags")
+		}
+		for i := range list.Len() {
+			flag := lua.LVAsString(list.RawGetInt(i + 1))
+			if flag == "" || !strings.Contains(functionFlags, " "+flag+" ") {
+				l.RaiseError("unknown flag given")
+			}
+			f.flags = append(f.flags, flag)
+		}
+	default:
+		l.RaiseError("unknown argument given to redis.register_function")
+	}
+}
+
+func (c *conn) fcall(tx *db.Tx, a [][]byte) {
+	r := &c.l.s.scripts
+	libs, err := r.libraries(c, tx)
+	if err != nil {
+		c.fail("ERR " + err.Error())
+		return
+	}
+	f := libs.byName[strings.ToLower(string(a[1]))]
+	if f == nil {
+		c.fail("ERR Function not found")
+		return
+	}
+	keys, ok := db.ParseInt(a[2])
+	if !ok {
+		c.fail("ERR Bad number of keys provided")
+		return
+	}
+	if !c.keysOf(keys, a) {
+		return
+	}
+	reads := slices.Contains(f.flags, "no-writes")
+	if !reads && is(a[0], "fcall_ro") {
+		c.fail("ERR Can not execute a script with write flag using *_ro command.")
+		return
+	}
+	r.readOnly = reads
+	c.runScript(tx, func() error {
+		return r.run(c, tx, "user_function", f.name, func(l *lua.LState) int {
+			l.Push(f.call)
+			for _, list := range [][][]byte{a[3 : 3+keys], a[3+keys:]} {
+				t := l.CreateTable(len(list), 0)
+				for _, p := range list {
+					t.Append(lua.LString(p))
+				}
+				l.Push(t)
+			}
+			return 2
+		})
+	})
+}
+
+func (c *conn) function(tx *db.Tx, a [][]byte) {
+	r := &c.l.s.scripts
+	libs, err := r.libraries(c, tx)
+	if err != nil && !is(a[1], "flush") {
+		c.fail("ERR " + err.Error())
+		return
+	}
+	switch sub := a[1]; {
+	case is(sub, "load") && (len(a) == 3 || len(a) == 4 && is(a[2], "replace")):
+		name, err := c.loadLibrary(tx, libs, string(a[len(a)-1]), len(a) == 4)
+		if err != nil {
+			c.fail("ERR " + err.Error())
+			return
+		}
+		c.text(name)
+	case is(sub, "delete") && len(a) == 3:
+		if !slices.ContainsFunc(libs.list, func(l *library) bool { return l.name == string(a[2]) }) {
+			c.fail("ERR Library not found")
+			return
+		}
+		c.dropLibraries(tx, string(a[2]))
+		c.ok()
+	case is(sub, "flush") && (len(a) == 2 || len(a) == 3 && (is(a[2], "sync") || is(a[2], "async"))):
+		c.dropLibraries(tx, slices.Collect(maps.Keys(tx.Libraries()))...)
+		c.ok()
+	case is(sub, "load") && len(a) > 3:
+		c.fail("ERR Unknown option given: " + string(a[2]))
+	case is(sub, "flush") && len(a) == 3:
+		c.fail("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
+	case is(sub, "list"):
+		c.listLibraries(libs, a[2:])
+	case is(sub, "dump") && len(a) == 2:
+		texts := [][]byte{}
+		for _, l := range libs.list {
+			texts = append(texts, []byte(l.text))
+		}
+		list, _ := json.Marshal(texts) // texts always can be
+		c.text(librariesMagic + string(list))
+	case is(sub, "restore") && (len(a) == 3 || len(a) == 4):
+		c.restoreLibraries(tx, a[2:])
+	case is(sub, "stats") && len(a) == 2:
+		c.mapping(2)
+		c.text("running_script")
+		c.null()
+		c.text("engines")
+		c.mapping(1)
+		c.text("LUA")
+		c.mapping(2)
+		c.text("libraries_count")
+		c.int(int64(len(libs.list)))
+		c.text("functions_count")
+		c.int(int64(len(libs.byName)))
+	case is(sub, "kill") && len(a) == 2: // who runs one has the loop
+		c.fail("NOTBUSY No scripts in execution right now.")
+	case is(sub, "help"):
+		c.help("FUNCTION", "DELETE <LIBRARY NAME>", "DUMP", "FLUSH [ASYNC|SYNC]", "KILL", "LIST [LIBRARYNAME PATTERN] [WITHCODE]",
+			"LOAD [REPLACE] <FUNCTION CODE>", "RESTORE <PAYLOAD> [FLUSH|APPEND|REPLACE]", "STATS")
+	default:
+		c.fail("ERR unknown subcommand or wrong number of arguments for '" + string(sub) + "'. Try FUNCTION HELP.")
+	}
+}
+
+// loadLibrary stores a library, if it can be read and no function has the name of another's.
+func (c *conn) loadLibrary(tx *db.Tx, libs *libraries, text string, replace bool) (string, error) {
+	r := &c.l.s.scripts
+	l, err := r.read(c, tx, text)
+	if err != nil {
+		return "", err
+	}
+	for _, o := range libs.list {
+		if o.name == l.name && !replace {
+			return "", fmt.Errorf("Library '%s' already exists", l.name)
+		}
+		for _, f := range o.functions {
+			if o.name != l.name && slices.ContainsFunc(l.functions, func(g *function) bool { return strings.EqualFold(g.name, f.name) }) {
+				return "", fmt.Errorf("Function %s already exists", f.name)
+			}
+		}
+	}
+	tx.SetLibrary(l.name, text)
+	delete(r.libs, c.db.DB)
+	return l.name, nil
+}
+
+func (c *conn) dropLibraries(tx *db.Tx, names ...string) {
+	for _, name := range names {
+		tx.SetLibrary(name, "")
+	}
+	delete(c.l.s.scripts.libs, c.db.DB)
+}
+
+// restoreLibraries takes back what FUNCTION DUMP has given: all or nothing of it.
+func (c *conn) restoreLibraries(tx *db.Tx, a [][]byte) {
+	var texts [][]byte
+	list, ok := strings.CutPrefix(string(a[0]), librariesMagic)
+	if !ok || json.Unmarshal([]byte(list), &texts) != nil {
+		c.fail("ERR DUMP payload version or checksum are wrong")
+		return
+	}
+	flush, replace := len(a) == 2 && is(a[1], "flush"), len(a) == 2 && is(a[1], "replace")
+	if len(a) == 2 && !flush && !replace && !is(a[1], "append") {
+		c.fail("ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")
+		return
+	}
+	before := tx.Libraries()
+	if flush {
+		c.dropLibraries(tx, slices.Collect(maps.Keys(before))...)
+	}
+	for _, text := range texts {
+		libs, err := c.l.s.scripts.libraries(c, tx)
+		if err == nil {
+			_, err = c.loadLibrary(tx, libs, string(text), replace)
+		}
+		if err != nil {
+			c.dropLibraries(tx, slices.Collect(maps.Keys(tx.Libraries()))...)
+			for name, text := range before {
+				tx.SetLibrary(name, text)
+			}
+			c.fail("ERR " + err.Error())
+			return
+		}
+	}
+	c.ok()
+}
+
+func (c *conn) listLibraries(libs *libraries, a [][]byte) {
+	code, pattern := false, ""
+	for i := 0; i < len(a); i++ {
+		switch {
+		case is(a[i], "withcode") && !code:
+			code = true
+		case is(a[i], "libraryname") && pattern == "" && i+1 == len(a):
+			c.fail("ERR library name argument was not given")
+			return
+		case is(a[i], "libraryname") && pattern == "":
+			i++
+			pattern = string(a[i])
+		default:
+			c.fail("ERR Unknown argument " + string(a[i]))
+			return
+		}
+	}
+	var list []*library
+	for _, l := range libs.list {
+		if pattern == "" || glob([]byte(pattern), []byte(l.name)) {
+			list = append(list, l)
+		}
+	}
+	c.array(len(list))
+	for _, l := range list {
+		facts := 3
+		if code {
+			facts++
+		}
+		c.mapping(facts)
+		c.text("library_name")
+		c.text(l.name)
+		c.text("engine")
+		c.text("LUA")
+		c.text("functions")
+		c.array(len(l.functions))
+		for _, f := range l.functions {
+			c.mapping(3)
+			c.text("name")
+			c.text(f.name)
+			c.text("description")
+			if f.about == "" {
+				c.null()
+			} else {
+				c.text(f.about)
+			}
+			c.text("flags")
+			c.set(len(f.flags))
+			for _, flag := range f.flags {
+				c.status(flag)
+			}
+		}
+		if code {
+			c.text("library_code")
+			c.text(l.text)
+		}
+	}
+}

@@ -1,0 +1,233 @@
+package fs
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Programs on several machines lock files through the clients of the file system. Those of
+// a mount on the owner's own machine have their kernel do that, which asks nobody; so such
+// a client tells its kernel of the locks of all others (ClientOptions.Lock), and the kernel
+// says whether its programs have any in their way.
+
+// Lock is a lock of fcntl(2) on bytes of a file, or one of flock(2) on all of it.
+type Lock struct {
+	Owner    uint64 // within the client
+	File     uint64 // the open file through which it was taken
+	From, To int64  // first and last byte; to the end is math.MaxInt64
+	Kind     LockKind
+	Flock    bool
+	PID      uint32
+}
+
+// LockKind says what a lock keeps out.
+type LockKind uint8
+
+// What locks can be.
+const (
+	Unlock LockKind = iota
+	ReadLock
+	WriteLock
+)
+
+// LockHolder is a program that locks, among those of all clients.
+type LockHolder struct {
+	Client *Client
+	Owner  uint64
+	Flock  bool
+}
+
+// heldLock is a lock and who has it.
+type heldLock struct {
+	LockHolder
+	Lock
+}
+
+// lockTable is the locks of all files.
+type lockTable struct {
+	mu      sync.Mutex // also held while clients are told
+	files   map[uint64][]heldLock
+	changed chan struct{} // closed when a lock went
+}
+
+func (h *heldLock) blocks(l *heldLock) bool {
+	return h.LockHolder != l.LockHolder && h.LockHolder.Flock == l.LockHolder.Flock && h.From <= l.To && l.From <= h.To &&
+		(h.Kind == WriteLock || l.Kind == WriteLock)
+}
+
+// lockRetry is how often a kernel is asked again that has a lock in the way.
+const lockRetry = 50 * time.Millisecond
+
+// Lock takes, changes or gives back a lock. While another one is in its way it waits, or
+// with wait nil returns ErrLocked; when wait is closed it returns ErrInterrupted.
+func (c *Client) Lock(ctx context.Context, ino uint64, l Lock, wait <-chan struct{}) error {
+	if l.From < 0 || l.To < l.From {
+		return ErrInvalid
+	}
+	for { // who waits keeps nobody from closing the file system
+		if err := c.f.enter(); err != nil {
+			return err
+		}
+		changed, err := c.tryLock(ino, l)
+		c.f.exit()
+		if err != ErrLocked || wait == nil {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-time.After(lockRetry):
+		case <-wait:
+			return ErrInterrupted
+		case <-ctx.Done():
+			return ErrInterrupted
+		}
+	}
+}
+
+func (c *Client) tryLock(ino uint64, l Lock) (changed <-chan struct{}, err error) {
+	t := &c.f.locks
+	h := heldLock{LockHolder{c, l.Owner, l.Flock}, l}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if l.Kind != Unlock && slices.ContainsFunc(t.files[ino], func(o heldLock) bool { return o.blocks(&h) }) {
+		return t.changed, ErrLocked
+	}
+	told := 0
+	clients := c.f.clients.all()
+	for ; told < len(clients) && err == nil; told++ {
+		if o := clients[told]; o != c && o.o.Lock != nil {
+			err = o.o.Lock(ino, h.LockHolder, l)
+		}
+	}
+	if err != nil { // what was there before holds again
+		for _, o := range clients[:told] {
+			if o != c && o.o.Lock != nil {
+				c.f.locks.restore(o, ino, h)
+			}
+		}
+		return t.changed, err
+	}
+	t.put(ino, h)
+	return nil, nil
+}
+
+// restore tells a client what a holder has in the range of a lock that it did not get.
+func (t *lockTable) restore(to *Client, ino uint64, h heldLock) {
+	free := h.Lock
+	free.Kind = Unlock
+	_ = to.o.Lock(ino, h.LockHolder, free) // of what it had it can always have less
+	for _, o := range t.files[ino] {
+		if o.LockHolder == h.LockHolder {
+			_ = to.o.Lock(ino, o.LockHolder, o.Lock)
+		}
+	}
+}
+
+// put enters a lock in the place of what its holder had there.
+func (t *lockTable) put(ino uint64, h heldLock) {
+	var list []heldLock
+	for _, o := range t.files[ino] {
+		if o.LockHolder != h.LockHolder || o.To < h.From || h.To < o.From {
+			list = append(list, o)
+			continue
+		}
+		if o.From < h.From {
+			part := o
+			part.To = h.From - 1
+			list = append(list, part)
+		}
+		if o.To > h.To {
+			part := o
+			part.From = h.To + 1
+			list = append(list, part)
+		}
+	}
+	if h.Kind != Unlock {
+		list = append(list, h)
+	}
+	if len(list) == 0 {
+		delete(t.files, ino)
+	} else {
+		t.files[ino] = list
+	}
+	if h.Kind != WriteLock {
+		close(t.changed)
+		t.changed = make(chan struct{})
+	}
+}
+
+// LockedBy returns a lock that is in the way of another one; Unlock if there is none.
+func (c *Client) LockedBy(ino uint64, l Lock) Lock {
+	t := &c.f.locks
+	h := heldLock{LockHolder{c, l.Owner, l.Flock}, l}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, o := range t.files[ino] {
+		if o.blocks(&h) {
+			return o.Lock
+		}
+	}
+	for _, o := range c.f.clients.all() { // kernels only tell whether
+		if o == c || o.o.Lock == nil {
+			continue
+		}
+		err := o.o.Lock(ino, h.LockHolder, l)
+		t.restore(o, ino, h)
+		if err == ErrLocked {
+			return Lock{From: l.From, To: l.To, Kind: WriteLock}
+		}
+	}
+	return Lock{Kind: Unlock}
+}
+
+// Unlock gives back all locks that were taken through an open file, for it was closed.
+func (c *Client) Unlock(ino, file uint64) {
+	t := &c.f.locks
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.unlock(c, ino, func(h *heldLock) bool { return h.File == file })
+}
+
+// unlockAll gives back the locks of a client that ends.
+func (t *lockTable) unlockAll(c *Client) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for ino := range t.files {
+		t.unlock(c, ino, func(*heldLock) bool { return true })
+	}
+}
+
+func (t *lockTable) unlock(c *Client, ino uint64, which func(*heldLock) bool) {
+	for _, h := range t.files[ino] {
+		if h.Client != c || !which(&h) {
+			continue
+		}
+		h.From, h.To, h.Kind = 0, math.MaxInt64, Unlock
+		for _, o := range c.f.clients.all() {
+			if o != c && o.o.Lock != nil {
+				_ = o.o.Lock(ino, h.LockHolder, h.Lock)
+			}
+		}
+		t.put(ino, h)
+	}
+}
+
+// Relock tells a new client's kernel of the locks that there are.
+func (c *Client) Relock() error {
+	t := &c.f.locks
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for ino, list := range t.files {
+		for _, h := range list {
+			if h.Client != c && c.o.Lock != nil {
+				if err := c.o.Lock(ino, h.LockHolder, h.Lock); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}

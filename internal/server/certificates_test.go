@@ -1,0 +1,162 @@
+package server
+
+import (
+	"bytes"
+	"crypto/tls"
+	"errors"
+	"io"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/gateway/nbd"
+)
+
+// A server whose certificates were revoked is out: its connections end, nobody greets
+// it any more, also after a restart, its session runs out, and keys of volumes that it
+// could have made open nothing. Servers that are needed are not revoked.
+func TestRevokeServer(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig(t, testDir(t), "--nbd", freePort(t), "--nbd-auth", "users")
+	first := start(t, cfg, Options{})
+	join := func(roles string) *Server {
+		return start(t, testConfig(t, testDir(t), "--roles", roles, "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})
+	}
+	gate, node := join("gateway"), join("node")
+	revoke := func(id string) error {
+		_, err := client(t, first).Members.RevokeCertificate(t.Context(), message(&atollv1.RevokeCertificateRequest{Server: id}))
+		return err
+	}
+	eventually(t, "the first is listed", func() bool {
+		_, is := first.cat.State().Certificates["server/"+first.home.rec.Member]
+		return is
+	})
+	for _, s := range []*Server{first, node} {
+		if err := revoke(s.home.rec.Member); !errors.Is(err, atoll.ErrBusy) {
+			t.Errorf("revoke %v: %v", s.cfg.Roles, err)
+		}
+	}
+	if err := revoke("nobody"); !errors.Is(err, atoll.ErrNotExist) {
+		t.Errorf("revoke nobody: %v", err)
+	}
+	stolen := func(proto string) *tls.Config {
+		conf := gate.home.identity.ClientTLS("")
+		conf.NextProtos = []string{proto}
+		return conf
+	}
+	open, err := tls.Dial("tcp", first.members.addr(), stolen(protoWire))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer open.Close()
+	secret := *first.keys.secret.Load()
+	if err := revoke(gate.home.rec.Member); err != nil {
+		t.Fatal(err)
+	}
+	_ = open.SetReadDeadline(time.Now().Add(patience))
+	if _, err := io.ReadAll(open); errors.Is(err, io.EOF) || err != nil && isTimeout(err) {
+		t.Errorf("its connection: %v", err)
+	}
+	refused := func(s *Server) {
+		t.Helper()
+		for _, proto := range []string{protoWire, protoEtcd} {
+			if greeted(t, s.members.addr(), stolen(proto)) {
+				t.Errorf("it is let in (%s)", proto)
+			}
+		}
+		if greeted(t, portAfter(s.cfg.Listen, 2), stolen("")) {
+			t.Error("it is let in among the members of etcd")
+		}
+		c, err := api.NewClient("https://"+s.cfg.Listen, api.Credential{}, stolen("h2"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		if _, err := c.Cluster.GetStatus(t.Context(), message(&atollv1.GetStatusRequest{})); err == nil {
+			t.Error("the API answers it")
+		}
+	}
+	refused(first)
+	eventually(t, "its session ends", func() bool {
+		for _, p := range first.cat.State().Processes {
+			if p.Member == gate.home.rec.Member {
+				return false
+			}
+		}
+		return true
+	})
+	eventually(t, "the secret of keys is another", func() bool { return !bytes.Equal(*first.keys.secret.Load(), secret) })
+	if greeted(t, node.members.addr(), stolen(protoWire)) {
+		t.Error("another server lets it in")
+	}
+	_ = gate.Stop() // it cannot say goodbye
+	mustStop(t, node)
+	mustStop(t, first)
+	first = start(t, cfg, Options{})
+	defer mustStop(t, first)
+	refused(first)
+}
+
+func isTimeout(err error) bool {
+	var e interface{ Timeout() bool }
+	return errors.As(err, &e) && e.Timeout()
+}
+
+// A user's connection ends when its certificate is revoked, by the user or with the user,
+// and a new certificate is right.
+func TestRevokeUser(t *testing.T) {
+	t.Parallel()
+	s := start(t, testConfig(t, testDir(t), "--nbd", freePort(t), "--nbd-auth", "users"), Options{})
+	defer mustStop(t, s)
+	people(t, s)
+	dial := func(conf *tls.Config) (*nbd.Client, error) {
+		return nbd.Dial(t.Context(), "nbds://"+s.NBDAddr()+"/disk", nbd.DialOptions{TLS: conf})
+	}
+	old := showing(t, s, "alice")
+	conn, err := dial(old)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	if _, err := client(t, s).Members.RevokeCertificate(t.Context(), message(&atollv1.RevokeCertificateRequest{Name: "alice"})); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the connection ends", func() bool { return conn.ReadAt(t.Context(), make([]byte, 4096), 0) != nil })
+	if c, err := dial(old); err == nil {
+		t.Errorf("the old certificate opens the volume: %v", c.Close())
+	}
+	c, err := dial(showing(t, s, "alice"))
+	if err != nil {
+		t.Fatalf("with a new certificate: %v", err)
+	}
+	_ = c.Close()
+	r, err := client(t, s).Members.ListCertificates(t.Context(), message(&atollv1.ListCertificatesRequest{}))
+	if err != nil || !slices.ContainsFunc(r.Msg.Certificates, func(c *atollv1.Certificate) bool { return c.User == "alice" && c.Valid && c.Revoked != nil }) {
+		t.Errorf("listed: %v, %v", r, err)
+	}
+}
+
+// A token that was taken back admits nobody.
+func TestRevokeToken(t *testing.T) {
+	t.Parallel()
+	s := start(t, testConfig(t, testDir(t)), Options{})
+	defer mustStop(t, s)
+	text, m := token(t, s, 0), client(t, s).Members
+	r, err := m.ListTokens(t.Context(), message(&atollv1.ListTokensRequest{}))
+	if err != nil || len(r.Msg.Tokens) != 1 {
+		t.Fatalf("tokens %v, %v", r, err)
+	}
+	if _, err := m.RevokeToken(t.Context(), message(&atollv1.RevokeTokenRequest{Id: text})); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := m.RevokeToken(t.Context(), message(&atollv1.RevokeTokenRequest{Id: r.Msg.Tokens[0].Id})); !errors.Is(err, atoll.ErrNotExist) {
+		t.Errorf("once more: %v", err)
+	}
+	_, err = Start(t.Context(), testConfig(t, testDir(t), "--roles", "gateway", "--join", s.cfg.Listen, "--token", text), Options{Log: testLog(t)})
+	if !errors.Is(err, atoll.ErrDenied) {
+		t.Errorf("join with it: %v", err)
+	}
+}

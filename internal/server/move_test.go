@@ -1,0 +1,252 @@
+package server
+
+import (
+	"encoding/binary"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// pair starts two servers, both with doors for Redis, of which the first has the disks.
+func pair(t *testing.T, o Options) (first, second *Server) {
+	t.Helper()
+	cfg := testConfig(t, testDir(t), "--disk", testDir(t))
+	cfg.Redis = "127.0.0.1:0"
+	first = start(t, cfg, o)
+	cfg = testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0))
+	cfg.Redis = "127.0.0.1:0"
+	return first, start(t, cfg, o)
+}
+
+func moveTo(t *testing.T, asked *Server, name string, to *Server) {
+	t.Helper()
+	_, err := client(t, asked).Volumes.MoveVolume(t.Context(), message(&atollv1.MoveVolumeRequest{Name: name, To: to.apiAddr}))
+	if err != nil {
+		t.Fatalf("move %s: %v", name, err)
+	}
+	if _, ok := hosted(to, name); !ok {
+		t.Errorf("%s is not open where it was moved to", name)
+	}
+}
+
+// pauses finds the longest time between two successes.
+type pauses struct {
+	last    time.Time
+	longest time.Duration
+	count   int
+}
+
+func (p *pauses) note() {
+	now := time.Now()
+	if p.count++; p.count > 1 {
+		p.longest = max(p.longest, now.Sub(p.last))
+	}
+	p.last = now
+}
+
+// A volume and a database are moved back and forth while clients at both servers write to
+// them. No client is disconnected or sees an error, and nothing acknowledged is lost.
+func TestMoveUnderLoad(t *testing.T) {
+	first, second := pair(t, Options{})
+	ctx := t.Context()
+	create(t, first, "disk1", "writeback")
+	var stop atomic.Bool
+	var wg sync.WaitGroup
+	const blocks = 64
+	var written [2][blocks]uint64
+	var disks [2]pauses
+	for i, s := range []*Server{first, second} {
+		c := dialNBD(t, s, "disk1")
+		wg.Go(func() {
+			p := make([]byte, atoll.BlockSize)
+			for n := uint64(1); !stop.Load(); n++ {
+				block := n % blocks
+				binary.BigEndian.PutUint64(p, n)
+				if err := c.WriteAt(ctx, p, int64(i*blocks+int(block))*atoll.BlockSize, n%7 == 0); err != nil {
+					t.Errorf("write %d at server %d: %v", n, i, err)
+					return
+				}
+				written[i][block] = n
+				disks[i].note()
+				if n%5 != 0 {
+					continue
+				}
+				if err := c.ReadAt(ctx, p, int64(i*blocks+int(block))*atoll.BlockSize); err != nil || binary.BigEndian.Uint64(p) != n {
+					t.Errorf("read %d at server %d: %d, %v", n, i, binary.BigEndian.Uint64(p), err)
+					return
+				}
+			}
+		})
+	}
+	var counts [2]pauses
+	for i, s := range []*Server{first, second} {
+		c := dialRedis(t, s)
+		wg.Go(func() {
+			for n := 1; !stop.Load(); n++ {
+				c.want(fmt.Sprintf(":%d", n), fmt.Sprintf("INCR n%d", i))
+				counts[i].note()
+				if t.Failed() {
+					return
+				}
+			}
+		})
+	}
+	eventually(t, "clients are at it", func() bool { _, ok := hosted(first, "db0"); _, far := hosted(second, "db0"); return ok || far })
+	for i := range 10 {
+		to := []*Server{second, first}[i%2]
+		moveTo(t, first, "disk1", to)
+		moveTo(t, second, "db0", to)
+	}
+	stop.Store(true)
+	wg.Wait()
+	for i := range 2 {
+		t.Logf("server %d: %d writes, longest pause %v; %d INCRs, longest pause %v", i+1, disks[i].count, disks[i].longest, counts[i].count, counts[i].longest)
+	}
+	c := dialNBD(t, second, "disk1")
+	p := make([]byte, atoll.BlockSize)
+	for i := range written {
+		for block, want := range written[i] {
+			if err := c.ReadAt(ctx, p, int64(i*blocks+block)*atoll.BlockSize); err != nil || binary.BigEndian.Uint64(p) != want {
+				t.Errorf("block %d of server %d holds %d, %v, want %d", block, i, binary.BigEndian.Uint64(p), err, want)
+			}
+		}
+	}
+	r := dialRedis(t, first)
+	for i := range counts {
+		r.want(fmt.Sprint(counts[i].count), fmt.Sprintf("GET n%d", i))
+	}
+}
+
+// An owner that stops hands over what is in use: clients of other servers go on at once, on
+// the connections that there were, also those that wait in a queue or have begun a
+// transaction.
+func TestStopHandsOver(t *testing.T) {
+	first, second := pair(t, Options{})
+	ctx := t.Context()
+	create(t, first, "disk1", "writeback")
+	near := dialNBD(t, second, "disk1")
+	if err := near.WriteAt(ctx, []byte("not flushed"), 0, false); err != nil {
+		t.Fatal(err)
+	}
+	dialRedis(t, second).want("+OK", "SET n 1")
+	disk, queue, trans, watcher := dialNBD(t, first, "disk1"), dialRedis(t, first), dialRedis(t, first), dialRedis(t, first)
+	trans.want("1", "GET n")
+	watcher.want("+OK", "WATCH n")
+	trans.want("+OK", "MULTI")
+	trans.want("+QUEUED", "INCR n")
+	watcher.want("+OK", "MULTI")
+	watcher.want("+QUEUED", "INCR n")
+	fmt.Fprint(queue, "BLPOP queue 0\r\n")
+	eventually(t, "a client waits", func() bool {
+		c := dialRedis(t, second)
+		defer c.Close()
+		fmt.Fprint(c, "INFO clients\r\n")
+		for {
+			line, err := c.r.ReadString('\n')
+			if err != nil {
+				t.Fatal(err)
+			}
+			if n, ok := strings.CutPrefix(line, "blocked_clients:"); ok {
+				return strings.TrimSpace(n) == "1"
+			}
+		}
+	})
+	mustStop(t, second)
+	begun := time.Now()
+	p := make([]byte, 11)
+	if err := disk.ReadAt(ctx, p, 0); err != nil || string(p) != "not flushed" {
+		t.Errorf("read after the owner's end: %q, %v", p, err)
+	}
+	trans.want("*1", "EXEC")
+	if line, err := trans.r.ReadString('\n'); err != nil || line != ":2\r\n" {
+		t.Errorf("result of a transaction: %q, %v", line, err)
+	}
+	watcher.want("*-1", "EXEC") // nobody knows what happened to the key meanwhile
+	trans.want(":1", "RPUSH queue job")
+	for _, want := range []string{"*2", "$5", "queue", "$3", "job"} {
+		if line, err := queue.r.ReadString('\n'); err != nil || strings.TrimSpace(line) != want {
+			t.Fatalf("from a queue: %q, %v, want %s", line, err, want)
+		}
+	}
+	t.Logf("all went on within %v", time.Since(begun))
+}
+
+// When an owner dies, clients of other servers go on only if nothing that was acknowledged
+// is lost with it.
+func TestFollowTheDead(t *testing.T) {
+	first, second := pair(t, Options{})
+	ctx := t.Context()
+	for _, cache := range []string{"writethrough", "writeback"} {
+		create(t, first, cache, cache)
+		if err := dialNBD(t, second, cache).WriteAt(ctx, []byte(cache), 0, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	through, back := dialNBD(t, first, "writethrough"), dialNBD(t, first, "writeback")
+	for _, name := range []string{"writethrough", "writeback"} {
+		o, _ := hosted(second, name)
+		takeOver(t, first, o)
+	}
+	if err := first.cat.EndSession(ctx, second.session().ID()); err != nil { // by which it notices
+		t.Fatal(err)
+	}
+	eventually(t, "the owner has lost both", func() bool { return len(second.volumes.list()) == 0 })
+	p := make([]byte, 12)
+	if err := through.ReadAt(ctx, p, 0); err != nil || string(p) != "writethrough" {
+		t.Errorf("read after the owner's death: %q, %v", p, err)
+	}
+	want(t, back.ReadAt(ctx, p, 0), atoll.ErrUnreachable)
+}
+
+// takeOver makes a server the owner of a volume as if the owner until now were dead.
+func takeOver(t *testing.T, by *Server, o *openVolume) {
+	t.Helper()
+	h, err := by.cat.Head(t.Context(), o.id)
+	if err != nil {
+		t.Fatal(err)
+	}
+	h.Process, h.Clean = atoll.UUID{}, false
+	if _, err := by.cat.SwapHead(t.Context(), h); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := by.cat.Acquire(t.Context(), o.id, by.session()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// What does not follow keeps a medium where it is, and so does a server that is not there.
+func TestMoveRefused(t *testing.T) {
+	first, second := pair(t, Options{})
+	c := client(t, first)
+	create(t, first, "disk1", "writeback")
+	move := func(to string, force bool) error {
+		_, err := c.Volumes.MoveVolume(t.Context(), message(&atollv1.MoveVolumeRequest{Name: "disk1", To: to, Force: force}))
+		return err
+	}
+	want(t, move("nowhere", false), atoll.ErrNotExist)
+	want(t, move("", false), atoll.ErrInvalid)
+	want(t, move(first.session().Process().Host, false), atoll.ErrInvalid) // both are there
+	rec, err := first.volumes.find(t.Context(), "disk1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	o, err := first.volumes.acquire(t.Context(), rec) // as a check does
+	if err != nil {
+		t.Fatal(err)
+	}
+	want(t, move(second.apiAddr, false), atoll.ErrBusy)
+	if err := move(second.apiAddr, true); err != nil {
+		t.Errorf("forced: %v", err)
+	}
+	first.volumes.release(o)
+	v, err := c.Volumes.GetVolume(t.Context(), message(&atollv1.GetVolumeRequest{Name: "disk1"}))
+	if err != nil || v.Msg.Server != second.apiAddr {
+		t.Errorf("served by %v, %v", v, err)
+	}
+}
