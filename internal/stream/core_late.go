@@ -32,11 +32,27 @@ func (c *writerCore) tick(ev event) {
 // short reports whether the current segment has too few copies.
 func (c *writerCore) short() bool { return c.cur != nil && len(c.cur.nodes) < c.cfg.copies }
 
+// patient returns a limit as it is now: twice as long for each segment that was given up as late
+// since appends were last quick. Else, when all disks are slow, none would ever be in time.
+func (c *writerCore) patient(limit time.Duration) time.Duration {
+	return max(limit, min(limit<<c.setbacks, c.cfg.timeout/2))
+}
+
+// setBack notes that entries wait for another segment because copies were late.
+func (c *writerCore) setBack() { c.setbacks = min(c.setbacks+1, maxSetbacks) }
+
+// inTime notes how long all copies took for a batch, and takes back the patience that it did not need.
+func (c *writerCore) inTime(took time.Duration) {
+	for c.setbacks > 0 && 4*took < c.cfg.hard<<c.setbacks {
+		c.setbacks--
+	}
+}
+
 // lateAppends counts overdue batches and gives up on copies that are too late.
 // A copy counts as late only while another has answered the same batch: when
 // all are slow it is not the copy's fault, and only the longer limit holds.
 func (c *writerCore) lateAppends() {
-	soft := min(max(10*c.latency.p99(), c.cfg.soft), c.cfg.hard)
+	soft := c.patient(min(max(10*c.latency.p99(), c.cfg.soft), c.cfg.hard))
 	for no := c.firstNo; no < c.firstNo+uint64(c.inflight); no++ {
 		b := c.batch(no)
 		age := c.awake - b.sent
@@ -61,7 +77,7 @@ func (c *writerCore) lateAppends() {
 					c.abandonNext() // have another ready when the worst comes
 				}
 			}
-			if age >= limit || c.strikes[i] > 3 {
+			if age >= c.patient(limit) || c.strikes[i] > 3 {
 				late |= bit
 			}
 		}
@@ -80,6 +96,7 @@ func (c *writerCore) copiesLate(late uint8, age time.Duration) {
 		node := s.nodes[bits.TrailingZeros8(late)]
 		c.suspect(node, fmt.Errorf("append on node %v unanswered for %v: %w", node, age, atoll.ErrTimeout))
 	}
+	c.setBack()
 	c.breakOff()
 }
 
@@ -92,10 +109,14 @@ func (c *writerCore) lateCreates() {
 	if s.created != 0 && c.cur == nil {
 		limit = c.cfg.hard
 	}
-	if age < limit {
+	if age < c.patient(limit) {
 		return
 	}
-	c.backOff()
+	if c.cur == nil {
+		c.setBack() // the time that it was given is pause enough
+	} else {
+		c.backOff()
+	}
 	for i, node := range s.nodes {
 		if s.created&(1<<i) == 0 {
 			c.suspect(node, fmt.Errorf("create on node %v unanswered for %v: %w", node, age, atoll.ErrTimeout))

@@ -12,6 +12,7 @@ const (
 	maxEntries  = 4096            // entries that the core holds at once
 	maxInflight = 4               // batches on their way at once
 	maxSegments = 6               // segments of one writer not yet done with
+	maxSetbacks = 5               // times that the limits for copies are doubled
 	shortRoll   = 5 * time.Second // least life of a segment with too few copies
 )
 
@@ -61,6 +62,7 @@ type writerCore struct {
 	failed   []failure            // latest failures of nodes
 	failures int                  // ever
 	tries    int                  // to get a segment, without success
+	setbacks int                  // see patient
 	retryAt  time.Duration
 	lastErr  error // why there is no segment
 	lastUse  time.Duration
@@ -304,6 +306,7 @@ func (c *writerCore) commit() {
 			return // a tick looks again
 		}
 		c.cur.acked = b.end
+		c.inTime(c.awake - b.sent)
 		end := b.first + uint64(b.n)
 		if first := max(b.first, c.head); first < end {
 			c.emit(effect{kind: fxAck, batch: c.firstNo, first: first, n: int(end - first)})

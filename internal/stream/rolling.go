@@ -15,7 +15,7 @@ import (
 // Times of the work around segments.
 const (
 	catalogTimeout = 3 * time.Second // one try of a catalog transaction
-	sealTimeout    = 2 * time.Second // sealing or creating on a node
+	sealTimeout    = 2 * time.Second // sealing on a node
 )
 
 // catalogJob is something to enter into the medium's record.
@@ -152,7 +152,7 @@ func (w *Writer) create(fx effect) {
 		w.opts.Metrics.rolls.Inc()
 	}
 	w.wg.Go(func() {
-		ctx, cancel := context.WithTimeout(w.ctx, sealTimeout)
+		ctx, cancel := context.WithTimeout(w.ctx, atoll.RequestTimeout) // the core gives up before
 		defer cancel()
 		size := s.size
 		if size <= reserveBlocks && w.deep() { // a larger one would find it used up too soon

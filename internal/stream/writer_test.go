@@ -135,6 +135,36 @@ func TestStall(t *testing.T) {
 	}
 }
 
+// When all disks are slow there is no better one to turn to: appends take long, and none fails.
+// When they are quick again, a node that stops is given up as soon as ever.
+func TestAllSlow(t *testing.T) {
+	for _, step := range []time.Duration{300 * time.Millisecond, 600 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newFakeCluster(t, 3)
+			var slow atomic.Int64
+			slow.Store(int64(step))
+			for id, n := range c.nodes {
+				n.delay = func(string) time.Duration { return time.Millisecond + time.Duration(slow.Load()*int64(id)) }
+			}
+			w := c.writer(nil)
+			for key := range uint64(20) {
+				mustAppend(t, w, key, 1)
+			}
+			slow.Store(0)
+			members, _ := c.view.Members(mustAppend(t, w, 20, 1).Seg())
+			c.nodes[members[0]].pause()
+			began := time.Now()
+			mustAppend(t, w, 21, 1)
+			if d := time.Since(began); d > 350*time.Millisecond {
+				t.Errorf("an append beside a stopped node took %v", d)
+			}
+			if err := w.Close(context.Background()); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
 // Roll and Close end in time although neither nodes nor catalog answer, also
 // when the caller set no deadline.
 func TestCloseUnanswered(t *testing.T) {
