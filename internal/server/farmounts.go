@@ -173,6 +173,9 @@ func (f *fileMounts) serveVisit(ctx context.Context, conn net.Conn, visit *stay,
 		case <-ctx.Done():
 		}
 	})
+	if !strings.Contains(o.Name, "@") {
+		o.Versions = f.versions(o.Name, visit.rec)
+	}
 	return fuse.Serve(ctx, visit.tenant.(*fs.FS), conn, o)
 }
 

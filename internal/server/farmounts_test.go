@@ -34,10 +34,12 @@ func TestMountFromAnotherServer(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dirs[i%2], name), []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, text+" seen", func() bool {
-			got, err := os.ReadFile(filepath.Join(dirs[1-i%2], name))
-			return err == nil && string(got) == text
-		})
+		if got, err := os.ReadFile(filepath.Join(dirs[1-i%2], name)); err != nil || string(got) != text {
+			t.Fatalf("the other mount has %q (%v), want %q", got, err, text)
+		}
+	}
+	if _, err := os.ReadDir(filepath.Join(dirs[1], ".versions")); err != nil {
+		t.Fatal(err)
 	}
 	if _, err := b[0].UnmountFiles(t.Context(), &atollv1.UnmountRequest{Dir: dirs[0]}); err != nil {
 		t.Fatal(err)

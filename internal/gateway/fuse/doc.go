@@ -1,13 +1,15 @@
 // Package fuse mounts file systems: the kernel's requests become calls on package
 // medium/fs.
 //
-// The server that owns the file system serves its mounts itself, so the kernel may
-// keep what it knows for long: names, attributes, data and directories are asked
-// for once, and what others change (another mount, HTTP) is taken from its caches
-// by a notice. Files are opened and closed without a request: an inode that loses
-// its last name stays until the kernel forgets it.
+// The server that owns the file system answers all its mounts. The first one on its
+// machine has the lease, so that kernel may keep what it knows for long: names,
+// attributes, data and directories are asked for once, and what others change (another
+// mount, HTTP) is taken from its caches by a notice, before their call returns. Files
+// are opened and closed without a request: an inode that loses its last name stays
+// until the kernel forgets it. The kernels of all other mounts ask for names and
+// attributes each time, and keep data while the time of their file stays.
 //
 // Rights are checked by the kernel (default_permissions), ACLs included. Locks of
-// programs on the owner's machine are its kernel's own; those of others are taken there
-// for them, so that all hold against one another.
+// programs on the mount with the lease are its kernel's own; those of others are taken
+// there for them, so that all hold against one another.
 package fuse

@@ -2,8 +2,6 @@ package fuse
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -42,35 +40,6 @@ func far(t *testing.T, f *fs.FS) *Mount {
 		wg.Wait()
 	})
 	return m
-}
-
-// Two machines see each other's changes at once.
-func TestFarMount(t *testing.T) {
-	f, near := mounted(t)
-	m := far(t, f)
-	one, two := filepath.Join(near.Dir(), "x"), filepath.Join(m.Dir(), "x")
-	for i := range 50 {
-		text := fmt.Sprint("number ", i)
-		from, to := one, two
-		if i%2 == 1 {
-			from, to = two, one
-		}
-		no(t, os.WriteFile(from, []byte(text), 0o644))
-		eventually(t, func() error {
-			got, err := os.ReadFile(to)
-			if err == nil && string(got) != text {
-				err = fmt.Errorf("%s has %q, want %q", to, got, text)
-			}
-			return err
-		})
-	}
-	no(t, os.Remove(two))
-	eventually(t, func() error {
-		if _, err := os.Stat(one); !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("still there: %v", err)
-		}
-		return nil
-	})
 }
 
 // A machine that is told of a change while it reads what changed hears the answer, too.

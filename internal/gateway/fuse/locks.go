@@ -59,7 +59,7 @@ func (r *raw) unlock(node, owner uint64) gofuse.Status {
 	return status(r.c.Lock(r.ctx(), r.node(node), fs.Lock{Owner: owner, To: math.MaxInt64}, nil))
 }
 
-// Release answers RELEASE, which only far kernels send. They tell of closes by programs
+// Release answers RELEASE, which only kernels without the lease send. They tell of closes by programs
 // (FLUSH), but not of locks that belong to an open file.
 func (r *raw) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 	r = r.of(&in.NodeId)

@@ -53,7 +53,7 @@ type Mount struct {
 	server *gofuse.Server
 	dir    string
 	minor  int     // of the device number, which names the connection
-	mirror *mirror // nil for one of another machine
+	mirror *mirror // nil for one without the lease
 	log    *slog.Logger
 	wg     sync.WaitGroup
 	done   chan struct{}
@@ -76,21 +76,8 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 	}
 	m := &Mount{dir: dir, log: o.Log.With("mount", dir), done: make(chan struct{})}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
-	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), root: o.Root, valid: validity, changes: make(chan fs.Change, 4096), ended: m.ctx.Done(), life: m.ctx}
-	client := fs.ClientOptions{Hold: true, Notify: r.notify, KeepAtime: o.Flags&syscall.MS_NOATIME != 0}
-	if r.far = o.far; r.far {
-		r.valid = 0
-	} else {
-		m.mirror = newMirror(dir)
-		client.Lock, client.Demoted = m.mirror.lock, r.demoted
-	}
-	m.raw = r
-	if o.Versions != nil {
-		r.past = newPast(*o.Versions)
-	}
-	r.renew(m.ctx, o.Timeout)
-	r.c = f.Attach(client)
-	server, err := gofuse.NewServer(r, dir, mountOptions(o))
+	r := m.attach(f, o)
+	server, err := gofuse.NewServer(r, dir, mountOptions(o, r.asks))
 	if err != nil {
 		r.c.Close()
 		m.cancel()
@@ -106,7 +93,7 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 		}
 		close(m.done)
 	})
-	m.wg.Go(func() { r.tell(m.ctx, server) })
+	m.wg.Go(r.tell)
 	m.wg.Go(func() {
 		tick := time.NewTicker(o.Timeout)
 		defer tick.Stop()
@@ -135,7 +122,28 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 	return m, nil
 }
 
-func mountOptions(o Options) *gofuse.MountOptions {
+// attach makes the mount a client of the file system, with the lease if that can be had.
+func (m *Mount) attach(f *fs.FS, o Options) *raw {
+	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), root: o.Root, notices: newNotices(m.log), life: m.ctx}
+	if o.Versions != nil {
+		r.past = newPast(*o.Versions)
+	}
+	r.renew(m.ctx, o.Timeout)
+	mirror := newMirror(m.dir)
+	attached := make(chan struct{})
+	defer close(attached)
+	r.c = f.Attach(fs.ClientOptions{
+		Hold: true, KeepAtime: o.Flags&syscall.MS_NOATIME != 0, Lock: mirror.lock, Demoted: r.demoted,
+		Notify: func(ch fs.Change) { <-attached; r.notify(ch) },
+	})
+	if r.asks = o.far || !r.c.Lease(r.recall); !r.asks {
+		r.valid, m.mirror = validity, mirror
+	}
+	m.raw = r
+	return r
+}
+
+func mountOptions(o Options, asks bool) *gofuse.MountOptions {
 	mo := &gofuse.MountOptions{
 		FsName: o.Name, Name: "atoll",
 		Options:       []string{"default_permissions"},
@@ -152,12 +160,13 @@ func mountOptions(o Options) *gofuse.MountOptions {
 			gofuse.CAP_NO_OPENDIR_SUPPORT | gofuse.CAP_EXPORT_SUPPORT | gofuse.CAP_SETXATTR_EXT,
 		Logger: log.New(io.Discard, "", 0),
 	}
-	if o.far {
-		// Other machines change files, too: the kernel asks before it believes what it
-		// has. What one message holds is bounded by the socket that they go through.
-		mo.MaxWrite, mo.MaxReadAhead, mo.ExplicitDataCacheControl = farWrite, farWrite, false
+	if asks {
+		mo.ExplicitDataCacheControl = false              // it looks at the time of a file before each read
 		mo.DisabledCapabilities = gofuse.CAP_READDIRPLUS // it would not believe the attributes
 		mo.EnableLocks = true
+	}
+	if o.far { // what one message holds is bounded by the socket that they go through
+		mo.MaxWrite, mo.MaxReadAhead = farWrite, farWrite
 		return mo
 	}
 	if os.Getuid() == 0 {
@@ -454,9 +463,8 @@ type raw struct {
 	root    uint64
 	valid   uint64 // seconds that the kernel may believe what it is told
 	now     atomic.Pointer[context.Context]
-	changes chan fs.Change
-	ended   <-chan struct{} // closed when the mount ends
-	far     bool            // the kernel is another machine's
+	notices *notices
+	asks    bool            // it has no lease: the kernel asks before it believes what it has
 	life    context.Context // of the mount
 	files   atomic.Uint64   // opened so far
 
@@ -496,43 +504,8 @@ func (r *raw) kernelID(ino uint64) uint64 {
 
 // demoted has the kernel ask for a mode again. News of attributes wait for nothing, so
 // they may be told from the request.
-func (r *raw) demoted(ino uint64) { r.server.InodeNotify(r.kernelID(ino), -1, 0) }
-
-// notify queues what others changed: told from their request, the kernel could
-// wait for a lock that another request holds which waits for us.
-func (r *raw) notify(ch fs.Change) {
-	select {
-	case r.changes <- ch:
-	case <-r.ended: // nobody tells any more
-	}
-}
-
-// tell passes changes on to the kernel.
-func (r *raw) tell(ctx context.Context, s *gofuse.Server) {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			if r.past != nil && r.past.forget() {
-				s.InodeNotify(hallID, 0, 0)
-			}
-		case ch := <-r.changes:
-			if ch.Parent != 0 {
-				s.EntryNotify(r.kernelID(ch.Parent), ch.Name)
-			}
-			if ch.Ino != 0 {
-				off, n := int64(-1), int64(0) // attributes only
-				if ch.Data {
-					off, n = ch.Off, ch.Len
-				}
-				s.InodeNotify(r.kernelID(ch.Ino), off, n)
-			}
-			if ch.Gone != 0 {
-				s.InodeNotify(r.kernelID(ch.Gone), -1, 0)
-			}
-		}
+func (r *raw) demoted(ino uint64) {
+	if !r.asks {
+		r.server.InodeNotify(r.kernelID(ino), -1, 0)
 	}
 }

@@ -1,6 +1,8 @@
 package fuse
 
 import (
+	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -9,8 +11,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
-// validity is how long the kernel may believe what it was told: the server owns
-// the file system and says when something changes.
+// validity is how long the kernel may believe what it was told: it has the
+// lease, and hears when something changes.
 const validity = 3600
 
 // status turns an error into what the kernel wants.
@@ -59,15 +61,14 @@ func (r *raw) Lookup(_ <-chan struct{}, h *gofuse.InHeader, name string, out *go
 		return r.lookupVersion(name, out)
 	}
 	r = r.of(&h.NodeId)
-	a, err := r.c.Lookup(r.node(h.NodeId), name)
-	if err == fs.ErrNotExist {
-		out.EntryValid = r.valid
-		return gofuse.OK
-	}
-	if err != nil {
+	dir, since := r.node(h.NodeId), r.heard()
+	a, err := r.c.Lookup(dir, name)
+	if err == nil {
+		r.entry(&a, out)
+	} else if err != fs.ErrNotExist {
 		return status(err)
 	}
-	r.entry(&a, out)
+	out.EntryValid = r.named(dir, name, since)
 	return gofuse.OK
 }
 
@@ -127,6 +128,9 @@ func (r *raw) SetAttr(_ <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrO
 	if err != nil {
 		return status(err)
 	}
+	if r.asks && a.Mode&syscall.S_IFMT == syscall.S_IFREG {
+		r.hint(fs.Change{Ino: a.Ino, Data: true}) // it takes the file's time from this answer without a look
+	}
 	out.AttrValid = r.valid
 	fill(&a, &out.Attr)
 	return gofuse.OK
@@ -164,7 +168,12 @@ func (r *raw) Symlink(_ <-chan struct{}, h *gofuse.InHeader, target, name string
 // Create answers CREATE. There are no handles: see Open.
 func (r *raw) Create(_ <-chan struct{}, in *gofuse.CreateIn, name string, out *gofuse.CreateOut) gofuse.Status {
 	out.OpenFlags, out.Fh = r.opened()
-	return r.make(&in.InHeader, name, fs.Make{Mode: in.Mode&0o7777 | syscall.S_IFREG, Umask: in.Umask}, &out.EntryOut)
+	st := r.make(&in.InHeader, name, fs.Make{Mode: in.Mode&0o7777 | syscall.S_IFREG, Umask: in.Umask}, &out.EntryOut)
+	if st == gofuse.Status(syscall.EEXIST) && in.Flags&syscall.O_EXCL == 0 {
+		// Another mount was quicker. This has the kernel look again, and check the rights.
+		return gofuse.Status(syscall.ESTALE)
+	}
+	return st
 }
 
 // Tmpfile answers TMPFILE.
@@ -203,12 +212,14 @@ func (r *raw) Link(_ <-chan struct{}, in *gofuse.LinkIn, name string, out *gofus
 // Unlink answers UNLINK.
 func (r *raw) Unlink(_ <-chan struct{}, h *gofuse.InHeader, name string) gofuse.Status {
 	r = r.of(&h.NodeId)
+	r.notices.names.take(r.node(h.NodeId), name)
 	return status(r.c.Unlink(r.node(h.NodeId), name))
 }
 
 // Rmdir answers RMDIR.
 func (r *raw) Rmdir(_ <-chan struct{}, h *gofuse.InHeader, name string) gofuse.Status {
 	r = r.of(&h.NodeId)
+	r.notices.names.take(r.node(h.NodeId), name)
 	return status(r.c.Rmdir(r.node(h.NodeId), name))
 }
 
@@ -218,6 +229,7 @@ func (r *raw) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newName st
 	if r = r.of(&in.NodeId); r != to {
 		return gofuse.EXDEV
 	}
+	r.notices.names.take(r.node(in.NodeId), oldName)
 	return status(r.c.Rename(r.node(in.NodeId), oldName, r.node(in.Newdir), newName, in.Flags))
 }
 
@@ -227,17 +239,17 @@ const ownerFile = 1 << 63
 // opened returns the flags of an open file, and a number if its end matters: to locks. All
 // else a close leaves as it is.
 func (r *raw) opened() (flags uint32, file uint64) {
-	if r.far {
+	if r.asks {
 		return gofuse.FOPEN_KEEP_CACHE, ownerFile | r.files.Add(1)
 	}
 	return gofuse.FOPEN_KEEP_CACHE | gofuse.FOPEN_NOFLUSH, 0
 }
 
 // Open has the kernel open files by itself from now on: an inode without a name is
-// kept until the kernel forgets it, which is after the last close. A far one is to tell of
-// that, for it ends locks.
+// kept until the kernel forgets it, which is after the last close. One without the lease is to
+// tell of that, for it ends locks.
 func (r *raw) Open(_ <-chan struct{}, _ *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
-	if r.far {
+	if r.asks {
 		out.OpenFlags, out.Fh = r.opened()
 		return gofuse.OK
 	}
@@ -249,10 +261,10 @@ func (r *raw) OpenDir(<-chan struct{}, *gofuse.OpenIn, *gofuse.OpenOut) gofuse.S
 	return gofuse.ENOSYS
 }
 
-// Flush has the kernel stop asking: a close changes nothing. That of a far program gives
-// back its locks of bytes.
+// Flush has the kernel stop asking: a close changes nothing. Without the lease it gives
+// back the program's locks of bytes.
 func (r *raw) Flush(_ <-chan struct{}, in *gofuse.FlushIn) gofuse.Status {
-	if r.far {
+	if r.asks {
 		return r.unlock(in.NodeId, in.LockOwner)
 	}
 	return gofuse.ENOSYS
@@ -275,6 +287,9 @@ func (r *raw) Read(_ <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.Rea
 // Writev answers WRITE.
 func (r *raw) Writev(_ <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) {
 	r = r.of(&in.NodeId)
+	if in.Flags&(syscall.O_APPEND|syscall.O_DIRECT) == syscall.O_APPEND && in.WriteFlags&gofuse.WRITE_CACHE == 0 && r.c.Shared() {
+		return r.append(in, data)
+	}
 	off, n := int64(in.Offset), 0
 	for _, p := range data {
 		if err := r.c.Write(r.ctx(), r.node(in.NodeId), p, off+int64(n), in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0); err != nil {
@@ -285,12 +300,33 @@ func (r *raw) Writev(_ <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint
 		}
 		n += len(p)
 	}
-	if in.Flags&syscall.O_DIRECT != 0 && !r.far {
+	if in.Flags&syscall.O_DIRECT != 0 && !r.asks {
 		// Of asynchronous ones (io_submit) the kernel leaves in its cache what was read
 		// meanwhile. No page is locked for such a write, so this waits for reads only.
 		r.server.InodeNotify(in.NodeId, off, int64(n))
 	}
 	return uint32(n), gofuse.OK
+}
+
+// append writes at the end of a file, which others may have moved from where the kernel takes it
+// to be.
+func (r *raw) append(in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) {
+	p := data[0]
+	if len(data) > 1 {
+		p = slices.Concat(data...)
+	}
+	ino, off, page := r.node(in.NodeId), int64(in.Offset), int64(os.Getpagesize())
+	at := int64(fs.Append)
+	if head := off % page; head > 0 && head+int64(len(p)) == page { // the kernel parts writes there
+		at = fs.AppendPart
+	}
+	if err := r.c.Write(r.ctx(), ino, p, at, in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0); err != nil {
+		return 0, status(err)
+	}
+	if a, err := r.c.Attr(ino); !r.asks && (err != nil || a.Size != off+int64(len(p))) {
+		r.hint(fs.Change{Ino: ino, Data: true, Off: min(off, a.Size)}) // it has the bytes in the wrong place
+	}
+	return uint32(len(p)), gofuse.OK
 }
 
 // Fsync answers FSYNC.
@@ -385,11 +421,12 @@ func (r *raw) ReadDirPlus(_ <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirE
 		return r.readHall(in.Offset, func(e gofuse.DirEntry) bool { return out.AddDirLookupEntry(e) != nil })
 	}
 	r = r.of(&in.NodeId)
-	dir := r.node(in.NodeId)
+	dir, since := r.node(in.NodeId), r.heard()
 	add := func(e *fs.Entry, a *fs.Attr) bool {
 		o := out.AddDirLookupEntry(gofuse.DirEntry{Name: e.Name, Ino: e.Ino, Mode: e.Mode, Off: e.Cookie})
 		if o != nil && a != nil {
 			r.entry(a, o)
+			o.EntryValid = r.named(dir, e.Name, since)
 		}
 		return o != nil
 	}

@@ -80,7 +80,7 @@ func (r *raw) version(name string) (*raw, error) {
 	if err != nil {
 		return nil, err
 	}
-	v := &raw{RawFileSystem: r.RawFileSystem, server: r.server, root: r.root, valid: validity, base: p.next << slotShift, leave: leave, far: r.far, life: r.life}
+	v := &raw{RawFileSystem: r.RawFileSystem, server: r.server, root: r.root, valid: validity, base: p.next << slotShift, leave: leave, asks: r.asks, notices: r.notices, life: r.life}
 	v.now.Store(r.now.Load())
 	v.c = f.Attach(fs.ClientOptions{Hold: true})
 	p.slots[p.next], p.names[name] = v, v

@@ -45,6 +45,7 @@ func (in *inode) killPriv() bool {
 // SetAttr changes attributes and returns what they are then.
 func (c *Client) SetAttr(ctx context.Context, ino uint64, s Set) (Attr, error) {
 	defer c.f.did(opSetAttr, time.Now())
+	defer c.settle()
 	f := c.f
 	if err := f.begin(); err != nil {
 		return Attr{}, err
@@ -94,7 +95,7 @@ func (c *Client) SetAttr(ctx context.Context, ino uint64, s Set) (Attr, error) {
 	if err := b.commit(); err != nil {
 		return Attr{}, err
 	}
-	c.tell(Change{Ino: ino, Data: s.Fields&SetSize != 0, Off: s.Size})
+	c.tell(Change{Ino: ino, Data: s.Fields&SetSize != 0, Off: s.Size, Dated: s.Fields&SetMtime != 0})
 	return in.attr(), nil
 }
 
@@ -266,6 +267,7 @@ func (c *Client) RemoveXattr(ino uint64, name string) error {
 }
 
 func (c *Client) changeXattr(ino uint64, name string, change func(in *inode, old []byte, there bool, b *batch) error) error {
+	defer c.settle()
 	f := c.f
 	if err := f.begin(); err != nil {
 		return err
@@ -295,5 +297,9 @@ func (c *Client) changeXattr(ino uint64, name string, change func(in *inode, old
 	}
 	in.touch(false, true)
 	in.put(b)
-	return b.commit()
+	if err := b.commit(); err != nil {
+		return err
+	}
+	c.tell(Change{Ino: ino})
+	return nil
 }

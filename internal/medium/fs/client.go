@@ -16,7 +16,9 @@ type Change struct {
 	Len    int64
 	Parent uint64 // the directory in which Name means something else, 0 if none
 	Name   string
+	Child  uint64 // the inode whose attributes changed by getting or losing that name
 	Gone   uint64 // the inode that Name meant and that has no name any more
+	Dated  bool   // Ino was given a time of modification, which may be one that it had before
 }
 
 // ClientOptions are what a client of a file system wants.
@@ -41,10 +43,12 @@ type ClientOptions struct {
 // Client is one user of a file system: a mount, or a gateway. All methods may be
 // called concurrently.
 type Client struct {
-	f     *FS
-	o     ClientOptions
-	atime atomic.Bool // whether reads set the time of access
-	holds [64]struct {
+	f      *FS
+	o      ClientOptions
+	atime  atomic.Bool // whether reads set the time of access
+	shared atomic.Bool
+	recall func() // see Lease
+	holds  [64]struct {
 		sync.Mutex
 		m map[uint64]uint64
 	}
@@ -52,8 +56,9 @@ type Client struct {
 
 // clientList is the clients of a file system.
 type clientList struct {
-	mu   sync.Mutex
-	list atomic.Pointer[[]*Client]
+	mu     sync.Mutex
+	list   atomic.Pointer[[]*Client]
+	lessee atomic.Pointer[Client] // who has the lease
 }
 
 func (l *clientList) all() []*Client {
@@ -74,6 +79,10 @@ func (f *FS) Attach(o ClientOptions) *Client {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	list := append(slices.Clone(l.all()), c)
+	if len(list) > 1 {
+		list[0].shared.Store(true) // all others came second
+		c.shared.Store(true)
+	}
 	l.list.Store(&list)
 	return c
 }
@@ -88,6 +97,7 @@ func (c *Client) Close() {
 	list := slices.DeleteFunc(slices.Clone(l.all()), func(o *Client) bool { return o == c })
 	l.list.Store(&list)
 	l.mu.Unlock()
+	l.lessee.CompareAndSwap(c, nil)
 	c.f.locks.unlockAll(c)
 	for i := range c.holds {
 		s := &c.holds[i]
@@ -147,18 +157,17 @@ func (c *Client) Holds() bool {
 	return false
 }
 
+// Holding tells whether the client holds an inode.
+func (c *Client) Holding(ino uint64) bool {
+	s := &c.holds[ino%64]
+	s.Lock()
+	defer s.Unlock()
+	return s.m[ino] > 0
+}
+
 // held tells whether any client holds an inode, which is locked.
 func (f *FS) held(ino uint64) bool {
-	for _, c := range f.clients.all() {
-		s := &c.holds[ino%64]
-		s.Lock()
-		_, ok := s.m[ino]
-		s.Unlock()
-		if ok {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(f.clients.all(), func(c *Client) bool { return c.Holding(ino) })
 }
 
 // released deletes an inode that lost its name while it was held.
@@ -184,11 +193,7 @@ func (f *FS) released(ino uint64) {
 
 // tell notifies the other clients.
 func (c *Client) tell(ch Change) {
-	list := c.f.clients.all()
-	if len(list) < 2 {
-		return
-	}
-	for _, o := range list {
+	for _, o := range c.f.clients.all() {
 		if o != c && o.o.Notify != nil {
 			o.o.Notify(ch)
 		}
@@ -236,13 +241,19 @@ func notRegular(in *inode) error {
 	return ErrInvalid
 }
 
-// Append is the offset that writes at the end of a file.
-const Append = -1
+// Offsets that write at the end of a file.
+const (
+	Append = -1
+	// AppendPart is for what may be the first part of an append: those of other clients wait a
+	// moment for the rest.
+	AppendPart = -2
+)
 
 // Write writes p at off, or behind the end with Append. It is durable after Fsync,
 // and not before. With kill, setuid and setgid bits go.
 func (c *Client) Write(ctx context.Context, ino uint64, p []byte, off int64, kill bool) error {
 	defer c.f.did(opWrite, time.Now())
+	defer c.settle()
 	if err := c.f.enter(); err != nil {
 		return err
 	}
@@ -262,11 +273,15 @@ func (c *Client) Write(ctx context.Context, ino uint64, p []byte, off int64, kil
 	if full != nil && full != ErrQuota {
 		return full
 	}
-	in.mu.Lock()
-	in.full = full
-	if off == Append {
+	if off == Append || off == AppendPart {
+		if err := c.lockEnd(ctx, in, off == AppendPart); err != nil {
+			return err
+		}
 		off = in.size
+	} else {
+		in.mu.Lock()
 	}
+	in.full = full
 	switch {
 	case off < 0:
 		err = ErrInvalid

@@ -36,6 +36,8 @@
 //	    then it is never written again.
 //	F5  An inode without a name is deleted when no client holds it, after a crash
 //	    at once.
+//	F6  When a call that changes something returns, the client that has the lease
+//	    has nothing older in its cache.
 //
 // # Locks
 //

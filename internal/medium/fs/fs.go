@@ -76,6 +76,7 @@ type FS struct {
 
 	inodes  inodeCache
 	next    atomic.Uint64 // inode number to give out
+	first   uint64        // that was given out since it was opened
 	room    allocator
 	purse   purse
 	quotas  quotas
@@ -155,7 +156,8 @@ func (f *FS) load(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	f.next.Store(uint64(next))
+	f.first = uint64(next)
+	f.next.Store(f.first)
 	if format == format1 && !f.opts.ReadOnly && !f.opts.Older {
 		if err := f.upgrade(ctx); err != nil {
 			return fmt.Errorf("bring file system to format %d: %w", format2, err)
@@ -193,11 +195,11 @@ func (f *FS) format(ctx context.Context) error {
 }
 
 // newIno gives out an inode number that was never used. What is given out is
-// recorded before, some at a time.
+// recorded before, some at a time; after an open by each batch, for any may be the first.
 func (f *FS) newIno(b *batch) uint64 {
 	const step = 4096
 	n := f.next.Add(1) - 1
-	if n%step == 0 || n == Root+1 {
+	if n%step == 0 || n < f.first+step {
 		b.set([]byte{keyNext}, count(int64(n/step+2)*step))
 	}
 	return n

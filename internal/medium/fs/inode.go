@@ -63,6 +63,8 @@ type inode struct {
 	full    error  // why it may take no more room, during a write
 	absent  entry  // a name that the directory has not got, and the cookie that it would have
 	browsed int    // reads of the directory for which Browsed holds
+
+	unfinished *unfinished // an append, or nil
 }
 
 // regionPages is how many pages of a file have their extents together (16 MiB).

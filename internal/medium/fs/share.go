@@ -185,6 +185,7 @@ func (c *Client) Copy(ctx context.Context, from uint64, off int64, to uint64, ds
 // refer is Copy for whole pages that are in the volume, or become so; off and dst begin
 // one. It returns 0 if that is not worth it.
 func (c *Client) refer(ctx context.Context, from uint64, off int64, to uint64, dst, n int64) (int64, error) {
+	defer c.settle()
 	if n < referPages*pageSize {
 		return 0, nil
 	}

@@ -18,6 +18,7 @@ const (
 // Allocate makes a range of a file part of it, or a hole, or zeros. Room is taken
 // when data are written, not before; only more than there is at all is refused.
 func (c *Client) Allocate(ctx context.Context, ino uint64, mode uint32, off, n int64) error {
+	defer c.settle()
 	f := c.f
 	switch {
 	case off < 0 || n <= 0:

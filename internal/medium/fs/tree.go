@@ -216,6 +216,7 @@ type Make struct {
 // Make makes a file, a directory, a symbolic link or a special file.
 func (c *Client) Make(parent uint64, name string, m Make) (Attr, error) {
 	defer c.f.did(opMake, time.Now())
+	defer c.settle()
 	f := c.f
 	if err := checkName(name); err != nil {
 		return Attr{}, err
@@ -381,6 +382,7 @@ func (c *Client) Readlink(ino uint64) (string, error) {
 // Link gives a file one more name.
 func (c *Client) Link(ino, parent uint64, name string) (Attr, error) {
 	defer c.f.did(opMake, time.Now())
+	defer c.settle()
 	f := c.f
 	if err := checkName(name); err != nil {
 		return Attr{}, err
@@ -436,7 +438,7 @@ func (c *Client) Link(ino, parent uint64, name string) (Attr, error) {
 		return Attr{}, err
 	}
 	c.hold(ino)
-	c.tell(Change{Parent: parent, Name: name, Ino: parent})
+	c.tell(Change{Parent: parent, Name: name, Ino: parent, Child: ino})
 	return in.attr(), nil
 }
 
@@ -494,6 +496,7 @@ func (c *Client) Rmdir(parent uint64, name string) error {
 
 func (c *Client) remove(parent uint64, name string, wantDir bool) error {
 	defer c.f.did(opRemove, time.Now())
+	defer c.settle()
 	f := c.f
 	if len(name) > MaxName {
 		return ErrNameTooLong
@@ -526,7 +529,7 @@ func (c *Client) remove(parent uint64, name string, wantDir bool) error {
 	} else {
 		b.cancel()
 	}
-	ch := Change{Parent: parent, Name: name, Ino: parent}
+	ch := Change{Parent: parent, Name: name, Ino: parent, Child: in.ino}
 	if in.gone() {
 		ch.Gone = in.ino
 	}
@@ -620,6 +623,7 @@ func (c *Client) Rename(parent uint64, name string, newParent uint64, newName st
 
 // rename is Rename with what else a move may be.
 func (c *Client) rename(parent uint64, name string, newParent uint64, newName string, m move) error {
+	defer c.settle()
 	f := c.f
 	if err := f.begin(); err != nil {
 		return err
@@ -640,10 +644,12 @@ func (c *Client) rename(parent uint64, name string, newParent uint64, newName st
 	} else {
 		b.cancel()
 	}
-	old := Change{Parent: parent, Name: name, Ino: parent}
+	old := Change{Parent: parent, Name: name, Ino: parent, Child: m.in.ino}
 	now := Change{Parent: newParent, Name: newName, Ino: newParent}
-	if m.victim != nil && m.victim.gone() {
-		now.Gone = m.victim.ino
+	if m.victim != nil {
+		if now.Child = m.victim.ino; m.victim.gone() {
+			now.Gone = now.Child
+		}
 	}
 	m.unlock()
 	if m.moving {
@@ -690,17 +696,15 @@ func (m *move) lock(parent, newParent uint64) (err error) {
 	for {
 		lock2(m.from, m.to)
 		e, ve, err := m.find()
+		if err == nil { // while nobody can remove them
+			m.in, err = f.get(e.ino)
+		}
+		if err == nil && ve.ino != 0 {
+			m.victim, err = f.get(ve.ino)
+		}
 		unlock2(m.from, m.to)
 		if err != nil {
 			return err
-		}
-		if m.in, err = f.get(e.ino); err != nil {
-			return err
-		}
-		if ve.ino != 0 {
-			if m.victim, err = f.get(ve.ino); err != nil {
-				return err
-			}
 		}
 		if m.from != m.to && !m.moving && (m.in.isDir() || m.victim != nil && m.victim.isDir()) {
 			f.moves.Lock()

@@ -1,0 +1,200 @@
+package fuse
+
+import (
+	"context"
+	"hash/maphash"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/atollstore/atoll/internal/medium/fs"
+)
+
+const (
+	// noticesMost is how many notices may wait for the kernel.
+	noticesMost = 4096
+	// recallMost is how long a change waits for the kernel that has the lease.
+	recallMost = 10 * time.Second
+	// answerMost is how long a kernel may take to enter an answer into its cache.
+	answerMost = time.Second
+)
+
+// notices are the changes of others on their way to the kernel.
+type notices struct {
+	queue chan notice
+	asked atomic.Uint64 // changes that were queued
+	given atomic.Uint64 // that the kernel has heard of
+	names answered
+	log   *slog.Logger
+}
+
+// notice is a change, or a mark behind some: done is closed when its turn has come.
+type notice struct {
+	fs.Change
+	done chan struct{}
+}
+
+func newNotices(log *slog.Logger) *notices {
+	return &notices{queue: make(chan notice, noticesMost), log: log, names: answered{seed: maphash.MakeSeed(), begun: time.Now()}}
+}
+
+// notify queues what others changed: told from their request, the kernel could
+// wait for a lock that another request holds which waits for us.
+func (r *raw) notify(ch fs.Change) {
+	if !r.asks {
+		r.notices.asked.Add(1)
+		select {
+		case r.notices.queue <- notice{Change: ch}:
+		case <-r.life.Done(): // nobody tells any more
+		}
+		return
+	}
+	// A kernel that asks each time hears only of names whose files it is to let go of, and of
+	// changes that the time of a file hides. More would do harm: it does not believe an answer
+	// that a notice has overtaken, and goes on with what it had.
+	switch {
+	case ch.Gone != 0 && r.c.Holding(ch.Gone):
+		r.hint(fs.Change{Parent: ch.Parent, Name: ch.Name})
+	case ch.Dated && r.c.Holding(ch.Ino):
+		r.hint(fs.Change{Ino: ch.Ino, Data: true})
+	}
+}
+
+// hint queues a notice that nobody waits for, unless there are too many.
+func (r *raw) hint(ch fs.Change) {
+	if len(r.notices.queue) > noticesMost/2 { // the rest is for those that must not be left out
+		return
+	}
+	r.notices.asked.Add(1)
+	select {
+	case r.notices.queue <- notice{Change: ch}:
+	default:
+		r.notices.given.Add(1)
+	}
+}
+
+// recall waits until the kernel has heard of all changes so far.
+func (r *raw) recall() {
+	n := r.notices
+	if given := n.given.Load(); given == n.asked.Load() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.life, recallMost)
+	defer cancel()
+	mark := notice{done: make(chan struct{})}
+	select {
+	case n.queue <- mark:
+	case <-ctx.Done():
+	}
+	select {
+	case <-mark.done:
+	case <-ctx.Done():
+		if r.life.Err() == nil {
+			n.log.Warn("change not taken by the kernel yet; the mount shows it later", "dur", recallMost)
+		}
+	}
+}
+
+// tell passes notices on to the kernel until the mount ends.
+func (r *raw) tell() {
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case <-r.life.Done():
+			return
+		case <-tick.C:
+			if r.past != nil && r.past.forget() {
+				r.server.InodeNotify(hallID, 0, 0)
+			}
+		case n := <-r.notices.queue:
+			if n.done != nil {
+				close(n.done)
+				continue
+			}
+			r.invalidate(n.Change)
+			r.notices.given.Add(1)
+		}
+	}
+}
+
+// invalidate takes what has changed from the kernel's caches. The kernel says ENOENT of what is
+// not there, but also of what is on its way there in an older answer, which it would then keep:
+// so that is tried again.
+func (r *raw) invalidate(ch fs.Change) {
+	if ch.Parent != 0 {
+		r.insist(r.notices.names.take(ch.Parent, ch.Name), func() bool {
+			return r.server.EntryNotify(r.kernelID(ch.Parent), ch.Name) != gofuse.ENOENT
+		})
+	}
+	inode := func(ino uint64, off, n int64) {
+		r.insist(answerMost, func() bool {
+			return ino != r.root && !r.c.Holding(ino) || r.server.InodeNotify(r.kernelID(ino), off, n) != gofuse.ENOENT
+		})
+	}
+	const attributes = -1
+	if ch.Data || ch.Parent != 0 { // the data of a directory are its listing
+		inode(ch.Ino, ch.Off, ch.Len)
+	} else {
+		inode(ch.Ino, attributes, 0)
+	}
+	inode(ch.Child, attributes, 0)
+}
+
+// insist calls done until it says so, for so long at most.
+func (r *raw) insist(most time.Duration, done func() bool) {
+	for pause := 20 * time.Microsecond; !done() && most > 0 && r.life.Err() == nil; pause = min(2*pause, 10*time.Millisecond) {
+		<-time.After(pause)
+		most -= pause
+	}
+}
+
+// heard returns of how many changes the kernel has heard.
+func (r *raw) heard() uint64 { return r.notices.given.Load() }
+
+// named says for how long the kernel may believe an answer about a name, which was looked up
+// after heard had returned since: not at all if a notice may pass it unawares.
+func (r *raw) named(dir uint64, name string, since uint64) (seconds uint64) {
+	if r.asks || r.base != 0 {
+		return r.valid
+	}
+	n := r.notices
+	if n.asked.Load() == since {
+		n.names.note(dir, name)
+	}
+	if n.asked.Load() != since {
+		return 0
+	}
+	return r.valid
+}
+
+// answered remembers of which names the kernel was told lately. A slot has the upper half of a
+// name's hash, and when that was in milliseconds.
+type answered struct {
+	seed  maphash.Seed
+	begun time.Time
+	slots [4096]atomic.Uint64
+}
+
+func (a *answered) slot(dir uint64, name string) (slot *atomic.Uint64, tag, now uint32) {
+	h := maphash.String(a.seed, name) ^ dir*0x9e3779b97f4a7c15
+	return &a.slots[h%uint64(len(a.slots))], uint32(h >> 32), uint32(time.Since(a.begun).Milliseconds())
+}
+
+func (a *answered) note(dir uint64, name string) {
+	slot, tag, now := a.slot(dir, name)
+	slot.Store(uint64(tag)<<32 | uint64(now))
+}
+
+// take forgets a name, and returns for how long an answer about it may still be on its way.
+func (a *answered) take(dir uint64, name string) time.Duration {
+	slot, tag, now := a.slot(dir, name)
+	v := slot.Load()
+	if uint32(v>>32) != tag {
+		return 0
+	}
+	slot.CompareAndSwap(v, 0)
+	return min(answerMost-time.Duration(int32(now-uint32(v)))*time.Millisecond, answerMost)
+}
