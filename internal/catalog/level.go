@@ -16,7 +16,7 @@ import (
 // by one, and a release can be taken back until the last server is done.
 //
 //	1  the first
-//	2  file systems of format 2
+//	2  file systems of format 2, long strings of databases in pieces
 const Level = 2
 
 // LevelFor returns the level that the cluster can have now: the newest that every server

@@ -80,12 +80,13 @@ func (i *inside) open(ctx context.Context, v *volumeSet, vol *volume.Volume, rec
 // openTenant opens the file system or database in a volume.
 func (v *volumeSet) openTenant(ctx context.Context, vol *volume.Volume, rec catalog.Medium, room *allowance) (tenant, error) {
 	log := v.s.log.With("medium", rec.ID)
+	older := v.s.cat.State().Cluster.Level < 2
 	switch rec.Kind {
 	case catalog.KindFS:
 		copies := int64(max(rec.Policy.Replicas, 1))
 		f, err := fs.Open(ctx, vol, fs.Options{
 			DirtyBytes: v.share(4, 16<<20), IndexBytes: v.share(8, 8<<20), Inodes: int(v.share(8, 8<<20) / fs.InodeBytes), Log: log,
-			Older: v.s.cat.State().Cluster.Level < 2,
+			Older: older,
 			Space: func() (total, free int64) {
 				total, free = v.s.room(copies)
 				if room != nil {
@@ -99,7 +100,9 @@ func (v *volumeSet) openTenant(ctx context.Context, vol *volume.Volume, rec cata
 		}
 		return f, nil
 	case catalog.KindDB:
-		d, err := db.Open(ctx, vol, db.Options{Split: rec.Props[propKeyspace] == "split", Version: vol.ReadOnly(), Memory: v.databases, Log: log})
+		d, err := db.Open(ctx, vol, db.Options{
+			Split: rec.Props[propKeyspace] == "split", Version: vol.ReadOnly(), Older: older, Memory: v.databases, Log: log,
+		})
 		if err != nil {
 			return nil, err // not d, which would be no nil as a tenant
 		}

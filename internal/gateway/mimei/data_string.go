@@ -254,17 +254,14 @@ func (c calls) Append(ctx context.Context, dbsid, key string, value any) (n int6
 
 // Getrange returns the bytes of a string from start to end, both included;
 // negative ones count from the end.
-func (c calls) Getrange(ctx context.Context, dbsid, key string, start, end int64) ([]byte, error) {
-	var v db.Value
-	err := c.s.read(ctx, dbsid, func(d data) (err error) { v, err = d.Get([]byte(key)); return err })
-	if err != nil {
-		return nil, err
-	}
-	from, to := db.Clamp(start, end, int64(len(v.Text())))
-	if from > to {
-		return []byte{}, nil
-	}
-	return v.Text()[from : to+1], nil
+func (c calls) Getrange(ctx context.Context, dbsid, key string, start, end int64) (part []byte, err error) {
+	err = c.s.read(ctx, dbsid, func(d data) error {
+		n, err := d.Strlen([]byte(key))
+		from, to := db.Clamp(start, end, n)
+		part = d.Part([]byte(key), from, to+1)
+		return err
+	})
+	return part, err
 }
 
 // DBSize returns how many keys there are.

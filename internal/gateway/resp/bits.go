@@ -43,29 +43,10 @@ func (c *conn) setbit(tx *db.Tx, a [][]byte) {
 		c.fail("ERR bit is not an integer or out of range")
 		return
 	}
-	old, err := tx.Get(a[1])
-	if err != nil {
-		c.err(err)
-		return
+	if _, ok := c.stringLen(tx, a[1]); ok {
+		was, _, _ := field{op: 's', width: 1, at: at, value: int64(a[3][0] - '0')}.apply(tx, a[1])
+		c.int(was)
 	}
-	v := grown(old, int(at>>3)+1)
-	mask := byte(0x80) >> (at & 7)
-	p := &v[1+at>>3]
-	was := *p&mask != 0
-	if a[3][0] == '1' {
-		*p |= mask
-	} else {
-		*p &^= mask
-	}
-	if len(v) == len(old) && was == (a[3][0] == '1') {
-		c.bool(was)
-		return
-	}
-	if err := tx.Change(a[1], v, "setbit"); err != nil {
-		c.err(err)
-		return
-	}
-	c.bool(was)
 }
 
 func (c *conn) getbit(tx *db.Tx, a [][]byte) {
@@ -73,13 +54,24 @@ func (c *conn) getbit(tx *db.Tx, a [][]byte) {
 	if !ok {
 		return
 	}
-	v, err := tx.Get(a[1])
-	if err != nil {
-		c.err(err)
-		return
+	if _, ok := c.stringLen(tx, a[1]); ok {
+		was, _, _ := field{op: 'g', width: 1, at: at}.apply(tx, a[1])
+		c.int(was)
 	}
-	s := v.Text()
-	c.bool(at>>3 < int64(len(s)) && s[at>>3]&(0x80>>(at&7)) != 0)
+}
+
+// bitWindow is how many bits of a string are in memory at once for who goes through it.
+const bitWindow = 8 << 20
+
+// eachWindow calls fn with the bytes in which the bits [from, to) of a string lie, some at a time,
+// until it returns false. base is their first bit, from which its own from and to count.
+func eachWindow(tx *db.Tx, key []byte, from, to int64, fn func(s []byte, base, from, to int64) bool) {
+	for base := from &^ 7; base < to; base += bitWindow {
+		end := min(base+bitWindow, to)
+		if !fn(tx.Part(key, base/8, (end+7)/8), base, max(from-base, 0), end-base) {
+			return
+		}
+	}
 }
 
 // bitRange reads the range at the end of a, from start on, into bits: from the
@@ -142,17 +134,18 @@ func countBits(s []byte, from, to int64) (n int64) {
 }
 
 func (c *conn) bitcount(tx *db.Tx, a [][]byte) {
-	v, err := tx.Get(a[1])
-	if err != nil {
-		c.err(err)
+	n, ok := c.stringLen(tx, a[1])
+	if !ok {
 		return
 	}
 	if len(a) == 3 {
 		c.fail(msgSyntax)
 		return
 	}
-	if from, to, ok := c.bitRange(a[2:], len(v.Text()), true); ok {
-		c.int(countBits(v.Text(), from, to))
+	if from, to, ok := c.bitRange(a[2:], int(n), true); ok {
+		var ones int64
+		eachWindow(tx, a[1], from, to, func(s []byte, _, from, to int64) bool { ones += countBits(s, from, to); return true })
+		c.int(ones)
 	}
 }
 
@@ -164,35 +157,30 @@ func (c *conn) bitpos(tx *db.Tx, a [][]byte) {
 		return
 	}
 	want := a[2][0] - '0'
-	v, err := tx.Get(a[1])
-	if err != nil {
-		c.err(err)
-		return
-	}
-	s := v.Text()
-	from, to, ok := c.bitRange(a[3:], len(s), false)
+	n, ok := c.stringLen(tx, a[1])
 	if !ok {
 		return
 	}
-	if v == nil {
-		c.int(-int64(want))
+	from, to, ok := c.bitRange(a[3:], int(n), false)
+	if !ok {
 		return
 	}
-	for i := from; i < to; i++ {
-		if i&7 == 0 && i+8 <= to && s[i>>3] == -want^0xff { // a byte without it
-			i += 7
-			continue
-		}
-		if s[i>>3]>>(7-i&7)&1 == want {
-			c.int(i)
-			return
-		}
+	found := int64(-1)
+	if want == 0 && (len(a) < 5 && from < to || !tx.Exists(db.String, a[1])) { // beyond the end there are zeros
+		found = n * 8
 	}
-	if want == 0 && len(a) < 5 && from < to { // beyond the end there are zeros
-		c.int(int64(len(s)) * 8)
-		return
-	}
-	c.int(-1)
+	eachWindow(tx, a[1], from, to, func(s []byte, base, from, to int64) bool {
+		for i := from; i < to; i++ {
+			if i&7 == 0 && s[i>>3] == -want^0xff { // a byte without it
+				i += 7
+			} else if s[i>>3]>>(7-i&7)&1 == want {
+				found = base + i
+				return false
+			}
+		}
+		return true
+	})
+	c.int(found)
 }
 
 func (c *conn) bitop(tx *db.Tx, a [][]byte) {
@@ -262,39 +250,40 @@ func (c *conn) bitfield(tx *db.Tx, a [][]byte) {
 	if !ok {
 		return
 	}
-	old, err := tx.Get(a[1])
-	if err != nil {
-		c.err(err)
+	if _, ok := c.stringLen(tx, a[1]); !ok {
 		return
 	}
-	v, changed := old, false
 	c.array(len(fields))
 	for _, f := range fields {
-		if f.op == 'g' {
-			c.int(getField(v.Text(), f))
-			continue
-		}
-		if end := int((f.at+f.width-1)>>3) + 1; !changed || end > len(v)-1 {
-			v = grown(v, end)
-			changed = true
-		}
-		was := getField(v.Text(), f)
-		next, ok := f.next(was)
-		if !ok {
+		switch was, now, ok := f.apply(tx, a[1]); {
+		case !ok:
 			c.null()
-			continue
-		}
-		setField(v.Text(), f, next)
-		if f.op == 's' {
-			next = was
-		}
-		c.int(next)
-	}
-	if changed && !bytes.Equal(v, old) {
-		if err := tx.Change(a[1], v, "setbit"); err != nil {
-			c.l.s.log.Error("bits not changed", "err", err)
+		case f.op == 'i':
+			c.int(now)
+		default:
+			c.int(was)
 		}
 	}
+}
+
+// apply does the operation to a string. ok is false if the field would overflow and must not;
+// the string grows to have it all the same.
+func (f field) apply(tx *db.Tx, key []byte) (was, now int64, ok bool) {
+	first, end := f.at/8, (f.at+f.width+7)/8
+	old := tx.Part(key, first, end)
+	f.at %= 8
+	if was = getField(old, f); f.op == 'g' {
+		return was, was, true
+	}
+	s := make([]byte, end-first)
+	copy(s, old)
+	if now, ok = f.next(was); ok {
+		setField(s, f, now)
+	}
+	if !bytes.Equal(s, old) {
+		patch(tx, key, first, s, "setbit")
+	}
+	return was, now, ok
 }
 
 func (c *conn) fields(a [][]byte) ([]field, bool) {

@@ -17,7 +17,7 @@ import (
 // Limits of replies that a client does not take.
 const (
 	outPause = 1 << 20   // no more requests are read
-	outClose = 256 << 20 // the connection ends
+	outClose = 256 << 20 // the connection of a subscriber ends, and beyond the longest string any other
 )
 
 // conn is a client.
@@ -230,7 +230,7 @@ func (c *conn) flush() {
 	for !c.closed && c.sent < len(c.out) {
 		n, errno := sysWrite(c.fd, c.out[c.sent:])
 		if errno == syscall.EAGAIN {
-			if len(c.out)-c.sent > outClose {
+			if over := len(c.out) - c.sent - outClose; over > 0 && c.subs.count() > 0 || over > c.parser.limit.bulk {
 				c.close()
 			}
 			return // EPOLLOUT will come

@@ -47,6 +47,7 @@ set k v|set k n|set k v nx|set k v xx get|set k v keepttl|setnx k v|getset k v|g
 append k v|strlen k|incr k|decrby k i|incrby k n|incrbyfloat k n|getrange k i i|setrange k i v|lcs k k|lcs k k idx withmatchlen
 setbit k i 1|setbit k i 0|getbit k i|bitcount k|bitcount k i i|bitcount k i i bit|bitpos k 1|bitpos k 0 i|bitpos k 1 i i|bitop and k k k|bitop not k k|bitop xor k k k
 bitfield k set u8 i n|bitfield k incrby i5 i i get u3 i|bitfield k overflow sat incrby u4 i i|bitfield k overflow fail incrby i4 i i
+setrange B b v|append B v|setbit B b 1|setbit B b 0|getbit B b|strlen B|getrange B b b|bitcount B b b|bitcount B b b bit|bitpos B 1 b|bitpos B 0 b b bit|bitfield B set i13 b i get u9 b|getdel B
 hset k f v|hset k f n f v|hsetnx k f v|hget k f|hmget k f f|hdel k f f|hlen k|hexists k f|hstrlen k f|~hgetall k|~hkeys k|~hvals k|hincrby k f i|hincrbyfloat k f n
 lpush k v v|rpush k v|rpush k i i i|lpushx k v|lpop k|rpop k|lpop k i|rpop k 2|llen k|lindex k i|lset k i v|lrange k i i|lrange k 0 -1|ltrim k i i|lrem k i v|lrem k i i|linsert k before i v|linsert k after i v|lpos k i|lpos k i rank -1|lpos k i count 0|rpoplpush k k|lmove k k left right|lmpop 2 k k left count 2
 sadd k f f|sadd k i i i|srem k f i|scard k|sismember k f|smismember k f i|~smembers k|smove k k f|~sinter k k|~sunion k k|~sdiff k k|sinterstore k k k|sunionstore k k k|sdiffstore k k k|sintercard 2 k k|sintercard 2 k k limit 1
@@ -72,6 +73,8 @@ func command(rng *rand.Rand, pattern string) []string {
 		switch args[i] {
 		case "k":
 			args[i] = "k" + pick("1", "2", "3", "4", "5")
+		case "b": // at the borders of the pieces of long strings, in bytes or bits
+			args[i] = fmt.Sprint(rng.IntN(10)<<14 + rng.IntN(20) - 10)
 		case "f":
 			args[i] = pick("a", "b", "c", "dd", "")
 		case "v":

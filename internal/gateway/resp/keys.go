@@ -125,7 +125,7 @@ func newCursors() *cursors {
 }
 
 func (cs *cursors) keep(name string) uint64 {
-	n := maphash.String(cs.seed, name) >> 1
+	n := maphash.String(cs.seed, name) >> 11 // clients in JavaScript make it a float, exact to 53 bits
 	if n == 0 {
 		n = 1
 	}
@@ -422,11 +422,12 @@ func (c *conn) object(tx *db.Tx, a [][]byte) {
 func (c *conn) encoding(tx *db.Tx, key []byte) string {
 	kind := tx.Kind(key)
 	if kind == db.String {
-		v, _ := tx.Get(key)
-		if _, ok := db.ParseInt(v.Text()); ok {
+		const embedded = 44
+		head := tx.Part(key, 0, embedded+1)
+		if _, ok := db.ParseInt(head); ok {
 			return "int"
 		}
-		if len(v.Text()) <= 44 {
+		if len(head) <= embedded {
 			return "embstr"
 		}
 		return "raw"
@@ -469,8 +470,8 @@ func (c *conn) memory(tx *db.Tx, a [][]byte) {
 			return
 		}
 		size := int64(len(a[2])) + 32
-		if v, err := tx.Get(a[2]); err == nil {
-			size += int64(len(v))
+		if n, err := tx.Strlen(a[2]); err == nil {
+			size += n
 		}
 		if kind != db.String {
 			n, _ := tx.Len(kind, a[2])

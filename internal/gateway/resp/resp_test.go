@@ -78,6 +78,42 @@ func TestHostile(t *testing.T) {
 	other.want("+PONG", "PING")
 }
 
+// A transaction of more than a million commands is refused as a whole, and the client goes on.
+func TestHugeMulti(t *testing.T) {
+	const commands = 1<<20 + 1
+	addr, _ := start(t, resp.Options{})
+	c := dial(t, addr)
+	c.want("+OK", "MULTI")
+	c.SetDeadline(time.Now().Add(5 * time.Minute))
+	sent := make(chan error, 1)
+	go func() { _, err := io.WriteString(c, strings.Repeat(encode("INCR", "n"), commands)); sent <- err }()
+	if _, err := c.r.Discard((commands - 1) * len("+QUEUED\r\n")); err != nil {
+		t.Fatal(err)
+	}
+	if have, err := c.reply(false), <-sent; have != "-ERR transaction is too large" || err != nil {
+		t.Errorf("the last one: %s, %v", have, err)
+	}
+	c.want("-EXECABORT Transaction discarded because of previous errors.", "EXEC")
+	c.want("(nil)", "GET", "n")
+}
+
+// The longest string that Redis allows can be made bit by bit, searched, and read.
+func TestHugeString(t *testing.T) {
+	addr, _ := start(t, resp.Options{})
+	c := dial(t, addr)
+	c.want(":0", "SETBIT", "b", "4294967295", "1")
+	c.want(":0", "SETBIT", "b", "20000003", "1")
+	c.want(":536870912", "STRLEN", "b")
+	c.want(":20000003", "BITPOS", "b", "1")
+	c.want(":1", "BITCOUNT", "b", "-3000000", "-1")
+	c.send("GETRANGE", "b", "0", "279999999")
+	c.SetDeadline(time.Now().Add(5 * time.Minute))
+	if n, err := c.r.Discard(len("$280000000\r\n\r\n") + 280000000); err != nil {
+		t.Fatalf("after %d bytes: %v", n, err)
+	}
+	c.want("+PONG", "PING")
+}
+
 // A client that half-closes its connection gets all replies.
 func TestHalfClose(t *testing.T) {
 	addr, _ := start(t, resp.Options{})

@@ -263,24 +263,24 @@ func (c *conn) mset(tx *db.Tx, a [][]byte) {
 }
 
 func (c *conn) append(tx *db.Tx, a [][]byte) {
-	old, err := tx.Get(a[1])
+	if n, ok := c.stringLen(tx, a[1]); ok && c.fits(int(n)+len(a[2])) {
+		c.int(patch(tx, a[1], n, a[2], "append"))
+	}
+}
+
+// stringLen returns the length of a string, or answers that the key is none.
+func (c *conn) stringLen(tx *db.Tx, key []byte) (n int64, ok bool) {
+	n, err := tx.Strlen(key)
 	if err != nil {
 		c.err(err)
-		return
 	}
-	if old == nil || old.Tag() > db.Text {
-		old = db.Raw(old.Text())
-	}
-	if !c.fits(len(old) - 1 + len(a[2])) {
-		return
-	}
-	// What others hold of the old value ends where it ended: appending leaves it.
-	v := append(old, a[2]...)
-	if err := tx.Change(a[1], v, "append"); err != nil {
-		c.err(err)
-		return
-	}
-	c.int(int64(len(v) - 1))
+	return n, err == nil
+}
+
+// patch is Tx.Patch for a key that stringLen has taken.
+func patch(tx *db.Tx, key []byte, at int64, p []byte, event string) int64 {
+	n, _ := tx.Patch(key, at, p, event)
+	return n
 }
 
 // fits refuses strings that would be too long.
@@ -293,12 +293,9 @@ func (c *conn) fits(n int) bool {
 }
 
 func (c *conn) strlen(tx *db.Tx, a [][]byte) {
-	v, err := tx.Look(a[1])
-	if err != nil {
-		c.err(err)
-		return
+	if n, ok := c.stringLen(tx, a[1]); ok {
+		c.int(n)
 	}
-	c.int(int64(len(v.Text())))
 }
 
 func (c *conn) incr(tx *db.Tx, a [][]byte) {
@@ -356,13 +353,10 @@ func (c *conn) getrange(tx *db.Tx, a [][]byte) {
 	if !ok2 {
 		return
 	}
-	v, err := tx.Get(a[1])
-	if err != nil {
-		c.err(err)
+	n, ok := c.stringLen(tx, a[1])
+	if !ok {
 		return
 	}
-	s := v.Text()
-	n := int64(len(s))
 	if start < 0 && stop < 0 && start > stop {
 		c.text("")
 		return
@@ -378,7 +372,7 @@ func (c *conn) getrange(tx *db.Tx, a [][]byte) {
 		c.text("")
 		return
 	}
-	c.bulk(s[start : stop+1])
+	c.bulk(tx.Part(a[1], start, stop+1))
 }
 
 func (c *conn) setrange(tx *db.Tx, a [][]byte) {
@@ -390,13 +384,12 @@ func (c *conn) setrange(tx *db.Tx, a [][]byte) {
 		c.fail("ERR offset is out of range")
 		return
 	}
-	old, err := tx.Get(a[1])
-	if err != nil {
-		c.err(err)
+	n, ok := c.stringLen(tx, a[1])
+	if !ok {
 		return
 	}
 	if len(a[3]) == 0 {
-		c.int(int64(len(old.Text())))
+		c.int(n)
 		return
 	}
 	if at > int64(c.parser.limit.bulk) || !c.fits(int(at)+len(a[3])) {
@@ -405,23 +398,7 @@ func (c *conn) setrange(tx *db.Tx, a [][]byte) {
 		}
 		return
 	}
-	v := grown(old, int(at)+len(a[3]))
-	copy(v[1+at:], a[3])
-	if err := tx.Change(a[1], v, "setrange"); err != nil {
-		c.err(err)
-		return
-	}
-	c.int(int64(len(v) - 1))
-}
-
-// grown returns a copy of a value with at least n bytes of text, zeros at the end.
-func grown(old db.Value, n int) db.Value {
-	v := make(db.Value, 1+max(n, len(old.Text())))
-	copy(v, old)
-	if v.Tag() > db.Text {
-		v[0] = byte(db.Bytes)
-	}
-	return v
+	c.int(patch(tx, a[1], at, a[3], "setrange"))
 }
 
 func (c *conn) lcs(tx *db.Tx, a [][]byte) {

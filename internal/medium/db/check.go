@@ -61,7 +61,7 @@ func (c *checker) rows(ctx context.Context) error {
 		}
 		keys[w.kind]++
 		if w.kind == String {
-			return nil
+			return c.pieces(ctx, key[2:], w)
 		}
 		return c.collection(ctx, key[2:], w)
 	})
@@ -72,6 +72,20 @@ func (c *checker) rows(ctx context.Context) error {
 		return fmt.Errorf("keys of each kind are %v, counted %v: %w", keys[1:], c.counters.keys[1:], atoll.ErrCorrupt)
 	}
 	return nil
+}
+
+// pieces looks whether those of a long string lie within it.
+func (c *checker) pieces(ctx context.Context, name []byte, w *row) error {
+	if !w.long() {
+		return nil
+	}
+	lo := collection(nil, prefixElement, w.id)
+	return c.each(ctx, lo, after(lo), func(key, val []byte) error {
+		if len(key) != len(lo)+8 || pieceAt(key) < 0 || int64(len(val)) > min(pieceBytes, w.count-pieceAt(key)) {
+			return fmt.Errorf("string %q of %d bytes has %d under %x: %w", name, w.count, len(val), key, atoll.ErrCorrupt)
+		}
+		return nil
+	})
 }
 
 // collection compares a collection's row with its elements.

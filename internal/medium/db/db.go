@@ -26,6 +26,7 @@ type DB struct {
 	memory  *Memory
 	split   bool
 	version bool // read-only
+	older   bool // see Options
 	clock   func() int64
 
 	turn sync.Mutex // held by whoever uses the fields below

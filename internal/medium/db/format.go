@@ -15,6 +15,8 @@ import (
 //	                             of the batch (ms), and of the keys of each kind
 //	E id:8 field                 of a hash: the value
 //	E id:8 place:8               of a list: the value; places are consecutive
+//	E id:8 place:8               of a long string: up to 16 KiB from that multiple of 16 KiB on;
+//	                             what no piece has is zeros
 //	E id:8 member                of a set: nothing; of a sorted set: the score:8
 //	E id:8 0 ms:8 seq:8          of a stream: names and values, each behind its length
 //	E id:8 1 name                of a stream: a group: its id, the last delivered ms and seq, how many
@@ -22,8 +24,8 @@ import (
 //	E group:8 0 ms:8 seq:8       a pending entry: time and number of deliveries, consumer
 //	E group:8 1 name             a consumer: when it was seen, how many entries are pending
 //	F                            "ATOLDB" version:1 keyspace:1 (0 unified, 1 split); the version is
-//	                             3 when there ever was a library of functions, else 2 when there ever was a stream,
-//	                             else 1
+//	                             4 when there ever was a long string, else 3 after a library of
+//	                             functions, else 2 after a stream, else 1
 //	G id:8                       kind:1 count: a dropped collection whose elements are still there
 //	K space:1 name               the row; space is 0, in a split database the kind
 //	L name                       the text of a library of functions
@@ -36,6 +38,7 @@ import (
 //	      The kind has 0x80 added when the key expires, and then the time follows. The
 //	      sequence number is that of the last change of the key or an element.
 //	rest = value                 of a string
+//	rest = type:1 id bytes       of a long string, one above 64 KiB; the type has 0x80 added
 //	rest = id count [place]      of a collection; the place of a list's first element
 //	rest = id count state        of a stream: ms and seq of its last id, and of the highest deleted,
 //	                             entries ever added, groups
@@ -58,7 +61,9 @@ const (
 	formatStreams = 2 // the same with streams
 	// formatLibraries is the same with libraries of functions, and maybe streams.
 	formatLibraries = 3
-	expires         = 0x80
+	formatLong      = 4    // and with long strings
+	expires         = 0x80 // in the kind of a row
+	inPieces        = 0x80 // in the type of a string
 )
 
 // Kind is the type of what a key holds.
@@ -86,10 +91,10 @@ type row struct {
 	kind   Kind
 	expire int64  // ms since 1970; 0 never
 	seq    uint64 // of the last change
-	val    Value  // of a string
-	id     uint64 // of a collection
-	count  int64
-	head   int64 // the place of a list's first element
+	val    Value  // of a string; of a long one only the tag
+	id     uint64 // of a collection or long string
+	count  int64  // its elements, or bytes
+	head   int64  // the place of a list's first element
 	stream *StreamState
 
 	indexed int64 // the expiry that has a record X in Pebble, or will with the next batch
@@ -105,7 +110,9 @@ func (r *row) append(b []byte) []byte {
 		b = append(b, byte(r.kind))
 	}
 	b = binary.AppendUvarint(b, r.seq)
-	if r.kind == String {
+	if r.long() {
+		b = append(b, r.val[0]|inPieces)
+	} else if r.kind == String {
 		return append(b, r.val...)
 	}
 	b = binary.AppendUvarint(b, r.id)
@@ -151,7 +158,13 @@ func (r *row) decode(b []byte, whole bool) error {
 	}
 	c := cutter{b: b}
 	r.seq = c.uvarint()
-	if r.kind == String {
+	if r.kind == String && len(c.b) > 0 && c.b[0]&inPieces != 0 {
+		r.val, c.b = Value{c.b[0] &^ inPieces}, c.b[1:]
+		r.id, r.count = c.uvarint(), c.varint()
+		if c.bad || len(c.b) != 0 || r.id == 0 || r.count <= 0 || r.val.Tag() > Object {
+			return fmt.Errorf("long string of %d bytes: %w", r.count, atoll.ErrCorrupt)
+		}
+	} else if r.kind == String {
 		if c.bad || len(c.b) == 0 || Tag(c.b[0]) > Object {
 			return fmt.Errorf("string without a value: %w", atoll.ErrCorrupt)
 		}

@@ -17,6 +17,7 @@ var golden = []row{
 	{kind: Set, seq: 10, id: 1 << 33, count: 1 << 34},
 	{kind: ZSet, seq: 11, id: 7, count: 2, expire: 5},
 	{kind: Stream, seq: 12, id: 8, stream: &StreamState{Last: StreamID{1 << 40, 3}, Gone: StreamID{5, 1}, Added: 9, groups: 2}},
+	{kind: String, seq: 13, id: 9, count: 1 << 20, val: Value("\x01")},
 }
 
 // Rows are written as they were, and read for ever.

@@ -27,6 +27,8 @@ type Options struct {
 	Split bool
 	// Version opens a version, to read. Time stands still in it.
 	Version bool
+	// Older keeps long strings whole, for servers of an older release that may open it too.
+	Older bool
 	// Memory is shared by the databases of a process; nil gives this one its own.
 	Memory *Memory
 	// Clock returns ms since 1970; nil is the machine's.
@@ -109,7 +111,7 @@ func OpenFS(fs vfs.FS, o Options) (*DB, error) { return open(fs, nil, o) }
 
 // open opens the database on a file system.
 func open(fs vfs.FS, on store, o Options) (*DB, error) {
-	db := &DB{log: o.Log, store: on, memory: o.Memory, version: o.Version, clock: o.Clock,
+	db := &DB{log: o.Log, store: on, memory: o.Memory, version: o.Version, older: o.Older, clock: o.Clock,
 		txns: make(map[*Txn]struct{}), changed: make(map[string]uint64), ranks: make(map[string]*ranks),
 		quit: make(chan struct{}), kick: make(chan struct{}, 1), sweepAt: never}
 	if db.log == nil {
@@ -185,8 +187,8 @@ func (db *DB) load(o Options) error {
 		return fmt.Errorf("not a database: %w", atoll.ErrCorrupt)
 	}
 	version := format[len(formatMagic)]
-	if version < formatVersion || version > formatLibraries {
-		return fmt.Errorf("database of format %d, this program knows %d to %d: %w", version, formatVersion, formatLibraries, atoll.ErrVersion)
+	if version < formatVersion || version > formatLong {
+		return fmt.Errorf("database of format %d, this program knows %d to %d: %w", version, formatVersion, formatLong, atoll.ErrVersion)
 	}
 	db.split = format[len(formatMagic)+1] == 1
 	if c := db.tx.fetch([]byte{prefixCounters}); c != nil {

@@ -14,7 +14,7 @@ func (tx *Tx) Get(key []byte) (Value, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r.row.val, nil
+	return tx.value(r.row), nil
 }
 
 // Look is Get for those who use the value at once: it is valid until the next call.
@@ -25,12 +25,12 @@ func (tx *Tx) Look(key []byte) (Value, error) {
 	tx.key = append(append(tx.key[:0], prefixRow, tx.space(String)), key...)
 	if r := tx.cached(tx.key); r != nil {
 		if r.row.kind == String && r.row.expire == 0 {
-			return r.row.val, nil
+			return tx.value(r.row), nil
 		}
 	} else if val := tx.fetch(tx.key); val == nil {
 		return nil, nil
 	} else if Kind(val[0]) == String { // and does not expire
-		if _, n := binary.Uvarint(val[1:]); n > 0 && len(val) > 1+n {
+		if _, n := binary.Uvarint(val[1:]); n > 0 && len(val) > 1+n && val[1+n]&inPieces == 0 {
 			return val[1+n:], nil
 		}
 	}
@@ -47,12 +47,11 @@ func (tx *Tx) Set(key []byte, v Value, keep bool) {
 		tx.drop(r)
 		tx.begin(r, String)
 	}
-	w.val = v
+	tx.setValue(r, v)
 	w.expire = 0
 	if keep {
 		w.expire = expire
 	}
-	tx.size += len(v)
 	tx.changed(r, '$', "set")
 }
 
@@ -64,8 +63,7 @@ func (tx *Tx) Change(key []byte, v Value, event string) error {
 		return err
 	}
 	tx.begin(r, String)
-	r.row.val = v
-	tx.size += len(v)
+	tx.setValue(r, v)
 	tx.changed(r, '$', event)
 	return nil
 }

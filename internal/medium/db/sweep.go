@@ -104,6 +104,11 @@ func (tx *Tx) sweepLitter() {
 			lo := append([]byte{prefix}, it.key[1:]...)
 			if count > sweepPoints {
 				check = b.DeleteRange(lo, after(lo), nil)
+			} else if Kind(it.val[0]) == String { // known without reading them
+				w := row{id: binary.BigEndian.Uint64(lo[1:])}
+				for i := int64(0); i < count && check == nil; i++ {
+					check = b.DeleteSized(tx.placeKey(&w, i), pieceBytes, nil)
+				}
 			} else {
 				check = tx.deleteEach(b, lo)
 			}

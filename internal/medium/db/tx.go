@@ -277,16 +277,22 @@ func (tx *Tx) begin(r *rec, kind Kind) {
 	}
 	*w = row{kind: kind, indexed: w.indexed, whole: w.whole}
 	if kind != String {
-		tx.counters.seq++
-		w.id = tx.counters.seq
-		if tx.txn != nil {
-			w.id |= provisional
-			tx.txn.made[w.id] = r.key
-		}
+		w.id = tx.newID(r)
 	}
 	tx.counters.keys[kind]++
 	tx.shape()
 	tx.event('n', "new", r)
+}
+
+// newID returns an id for the elements of a row (T5).
+func (tx *Tx) newID(r *rec) uint64 {
+	tx.counters.seq++
+	id := tx.counters.seq
+	if tx.txn != nil {
+		id |= provisional
+		tx.txn.made[id] = r.key
+	}
+	return id
 }
 
 // drop removes a key with all it holds.
@@ -295,6 +301,7 @@ func (tx *Tx) drop(r *rec) {
 	if w.kind == None {
 		return
 	}
+	tx.dropPieces(w)
 	if w.kind == Stream {
 		for _, g := range (&Entries{tx, r}).Groups() {
 			g.litter()
@@ -317,7 +324,9 @@ func (tx *Tx) drop(r *rec) {
 func (tx *Tx) litter(id uint64, kind Kind, count int64) {
 	g := tx.blind(collection(tx.key[:0], prefixGarbage, id))
 	tx.put(g, binary.AppendVarint([]byte{byte(kind)}, count))
-	tx.db.sweepBy(tx.now + litterFor.Milliseconds())
+	if tx.txn == nil { // a transaction does not have the turn, and does all again at its commit
+		tx.db.sweepBy(tx.now + litterFor.Milliseconds())
+	}
 }
 
 // atLeast makes sure that a program which does not know a format's version refuses the
