@@ -68,7 +68,10 @@ func (tx *Tx) Ahead(wants []Want) (read func()) {
 		return nil
 	}
 	db.readers.Add(1)
-	seq := tx.counters.seq
+	if tx.writes == nil {
+		tx.writes = &writes{}
+	}
+	begun := tx.writes.now
 	return func() {
 		list = db.readAhead(list)
 		db.readers.Done()
@@ -82,7 +85,7 @@ func (tx *Tx) Ahead(wants []Want) (read func()) {
 			if a.none {
 				tx.lacked()
 			}
-			if seq == tx.counters.seq && (a.none || a.val != nil) { // else Pebble has at least the block in memory
+			if !tx.writes.since(tx.shelf.hash(a.key), begun) && (a.none || a.val != nil) { // else Pebble has at least the block in memory
 				tx.shelf.put(a.key, a.val)
 			}
 		}
@@ -134,6 +137,7 @@ func (db *DB) readAhead(list []ahead) []ahead {
 func (db *DB) readEach(list []ahead) {
 	var next atomic.Int64
 	work := func() {
+		growStack(len(list))
 		for i := int(next.Add(1)) - 1; i < len(list); i = int(next.Add(1)) - 1 {
 			a := &list[i]
 			begun := time.Now()
@@ -155,4 +159,34 @@ func (db *DB) readEach(list []ahead) {
 	}
 	work()
 	wg.Wait()
+}
+
+// growStack gives a new goroutine the stack that a read of Pebble needs, while there is nothing on
+// it to move. Growing step by step on the way down costs a quarter of the read.
+//
+//go:noinline
+func growStack(i int) byte {
+	var frame [20 << 10]byte
+	return frame[i%len(frame)]
+}
+
+// writes tells whether a record may have been written since some moment, by its key's hash.
+type writes struct {
+	now   uint64
+	all   uint64 // when the database was cleared
+	slots [4096]uint64
+}
+
+func (w *writes) note(hash uint64) {
+	w.now++
+	w.slots[hash%uint64(len(w.slots))] = w.now
+}
+
+func (w *writes) noteAll() {
+	w.now++
+	w.all = w.now
+}
+
+func (w *writes) since(hash, moment uint64) bool {
+	return max(w.all, w.slots[hash%uint64(len(w.slots))]) > moment
 }

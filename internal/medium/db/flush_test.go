@@ -12,6 +12,7 @@ import (
 // What a database wrote is in tables when it is closed: who opens it next need not
 // read it from Pebble's log.
 func TestFlush(t *testing.T) {
+	const replayed = 1 << 20 // as pebblefs.Shorten has it
 	mem := vfs.NewMem()
 	d, err := OpenFS(mem, Options{})
 	if err != nil {

@@ -262,6 +262,9 @@ func (tx *Tx) clearAll() {
 	tx.unsynced = true
 	clear(tx.recs)
 	tx.size = 0
+	if tx.writes != nil {
+		tx.writes.noteAll()
+	}
 	tx.shelf.clear()
 	tx.shelf.known = known{all: true}
 	clear(tx.db.ranks)

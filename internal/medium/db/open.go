@@ -9,7 +9,6 @@ import (
 	"maps"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
@@ -124,7 +123,7 @@ func open(fs vfs.FS, on store, o Options) (*DB, error) {
 		db.memory = NewMemory(64 << 20)
 		defer db.memory.Close() // the index keeps a reference
 	}
-	index, err := pebble.Open(indexDir, db.indexOptions(fs))
+	index, err := pebblefs.OpenStore(indexDir, db.indexOptions(fs))
 	if err != nil {
 		return nil, fmt.Errorf("open index: %w", err)
 	}
@@ -154,7 +153,6 @@ func (db *DB) indexOptions(fs vfs.FS) *pebble.Options {
 		FormatMajorVersion:          pebble.FormatNewest,
 		Logger:                      indexLog{db},
 	}
-	o.Levels[0].FilterPolicy = bloom.FilterPolicy(10)
 	for i := range o.Levels {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
 		o.Levels[i].BlockSize = 4 << 10
@@ -214,33 +212,11 @@ func (db *DB) Close(ctx context.Context) error {
 	}
 	close(db.quit)
 	db.sweeper.Wait()
-	db.flush(ctx)
+	if !db.version && db.Err() == nil {
+		pebblefs.Shorten(ctx, db.index)
+	}
 	err := db.settle(ctx)
 	return errors.Join(err, db.release(ctx))
-}
-
-const (
-	replayed  = 1 << 20 // bytes of Pebble's log that are read quickly enough when it is opened
-	flushWait = 5 * time.Second
-)
-
-// flush has Pebble write tables of what it would read from its log when the database is opened
-// again, be that here or at another server. Others go on meanwhile.
-func (db *DB) flush(ctx context.Context) {
-	if db.version || db.Err() != nil || db.index.Metrics().WAL.Size < replayed {
-		return
-	}
-	done, err := db.index.AsyncFlush()
-	if err != nil {
-		return // then it is read from the log
-	}
-	late := time.NewTimer(flushWait)
-	defer late.Stop()
-	select {
-	case <-done:
-	case <-late.C:
-	case <-ctx.Done():
-	}
 }
 
 // settle makes all turns durable that there were, and the last.

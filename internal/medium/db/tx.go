@@ -20,12 +20,13 @@ type Tx struct {
 	txn  *Txn   // nil in turns of the database itself
 	now  int64
 
-	recs  map[string]*rec // by storage key
-	size  int             // their bytes, about
-	shelf *shelf          // what was in recs or read; nil in transactions
-	cold  int             // for so many units more it is worth to look ahead
-	dirty []*rec
-	order []*rec // the first ones of dirty by key
+	recs   map[string]*rec // by storage key
+	size   int             // their bytes, about
+	shelf  *shelf          // what was in recs or read; nil in transactions
+	cold   int             // for so many units more it is worth to look ahead
+	writes *writes         // nil until that was first done
+	dirty  []*rec
+	order  []*rec // the first ones of dirty by key
 
 	wrote    bool   // whether the unit has changed anything yet
 	together bool   // whether the unit is several commands
@@ -455,6 +456,9 @@ func (tx *Tx) write(b *pebble.Batch, r *rec) {
 func (tx *Tx) finish(op *pebble.DeferredBatchOp, val []byte) {
 	if p := op.Key[0]; p == prefixRow || p == prefixElement || p == prefixNoted { // others are never read alone
 		tx.shelf.put(op.Key, val)
+		if tx.writes != nil {
+			tx.writes.note(tx.shelf.hash(op.Key))
+		}
 	}
 	if err := op.Finish(); err != nil {
 		tx.db.fail(err)

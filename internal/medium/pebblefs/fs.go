@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -26,7 +27,7 @@ const DataStart = 1 << 40
 // Options are the settings of Open. The zero value will do.
 type Options struct {
 	// CheckpointBytes is how long the journal may grow before the table is written
-	// anew; 0 means 8 MiB. It is at least twice as long as the table.
+	// anew; 0 means 1 MiB. It is at least twice as long as the table.
 	CheckpointBytes int64
 	// Timeout bounds each operation that waits for the volume; 0 means three
 	// times atoll.RequestTimeout. vfs.FS knows no contexts.
@@ -73,7 +74,7 @@ var _ vfs.FS = (*FS)(nil)
 // volume, as of a version, files can only be read. ErrCorrupt, ErrVersion.
 func Open(ctx context.Context, vol *volume.Volume, opts Options) (*FS, error) {
 	if opts.CheckpointBytes == 0 {
-		opts.CheckpointBytes = 8 << 20
+		opts.CheckpointBytes = 1 << 20
 	}
 	if opts.Timeout == 0 {
 		opts.Timeout = 3 * atoll.RequestTimeout
@@ -386,8 +387,8 @@ func (fs *FS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, o := range opts {
-		o.Apply(f)
+	if slices.Contains(opts, vfs.SequentialReadsOption) {
+		return &sequential{file: f}, nil
 	}
 	return f, nil
 }

@@ -48,7 +48,7 @@ func OpenIndex(ctx context.Context, vol *volume.Volume, o IndexOptions) (*Index,
 			return nil, fmt.Errorf("open index: the version has none: %w", atoll.ErrNotExist)
 		}
 	}
-	db, err := pebble.Open("index", &po)
+	db, err := OpenStore("index", &po)
 	if err != nil {
 		return nil, fmt.Errorf("open index: %w", joined(err, fs.Err(), fs.Close(ctx)))
 	}
@@ -126,6 +126,7 @@ func (x *Index) Close(ctx context.Context) error {
 		if err := x.Sync(); err != nil {
 			x.fs.opts.Log.Warn("index not synced at its end", "err", err)
 		}
+		Shorten(ctx, x.DB)
 	}
 	err := x.DB.Close()
 	if cerr := x.fs.Close(ctx); cerr != nil {
