@@ -20,6 +20,8 @@ type Buffer struct {
 	class int
 	refs  atomic.Int32
 	free  func() // of memory that is not the pool's
+	arena *arena // that it is of, from that unit on; or nil
+	unit  int
 }
 
 const (
@@ -38,7 +40,10 @@ func Alloc(n int) *Buffer {
 		atoll.Assert(false, "buffer of %d bytes", n)
 	}
 	class := max(minClass, bits.Len(uint(max(n, 1)-1)))
-	b, _ := pools[class].Get().(*Buffer)
+	b := huge.Load().take(class)
+	if b == nil {
+		b, _ = pools[class].Get().(*Buffer)
+	}
 	if b == nil {
 		raw := make([]byte, 1<<class)
 		if misaligned(raw) != 0 { // the runtime does not promise what it does
@@ -103,6 +108,10 @@ func (b *Buffer) Release() {
 		for i := range b.mem {
 			b.mem[i] = 0xDB
 		}
+	}
+	if b.arena != nil {
+		b.arena.give(b)
+		return
 	}
 	pools[b.class].Put(b)
 }

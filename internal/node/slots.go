@@ -21,6 +21,7 @@ const (
 	fillBusy   = 100 * time.Millisecond // an append so recent means busy
 	fillRetry  = 5 * time.Second        // after an error or on a full disk
 	fillHeavy  = 256 << 10              // bytes appended at once from which filling waits
+	fillLull   = 500 * time.Millisecond // for so long after such an append
 	fillWait   = 50                     // pauses that it waits for at most
 
 	keepFactor = 4                // recycled slots are kept up to this many times Spare,
@@ -360,8 +361,9 @@ func (s *slots) yield() error {
 	}
 	timer := time.NewTimer(fillPause)
 	defer timer.Stop()
+	heavy := func() bool { return time.Now().UnixNano()-s.n.lastHeavy.Load() < int64(fillLull) }
 	for range fillWait {
-		if time.Now().UnixNano()-s.n.lastAppend.Load() >= int64(fillBusy) {
+		if !heavy() && time.Now().UnixNano()-s.n.lastAppend.Load() >= int64(fillBusy) {
 			break
 		}
 		timer.Reset(fillPause)
@@ -369,7 +371,7 @@ func (s *slots) yield() error {
 		case <-timer.C:
 		case <-s.n.stop:
 		}
-		if s.n.stopped() != nil || time.Now().UnixNano()-s.n.lastHeavy.Load() >= int64(fillBusy) {
+		if s.n.stopped() != nil || !heavy() {
 			break
 		}
 	}

@@ -18,6 +18,8 @@ const (
 	programBytes = 64 << 20
 	// leastHeap is what a server does not work without, beside half of --memory.
 	leastHeap = 96 << 20
+	// hugeMost is how much memory large transfers have in huge pages, beside the heap.
+	hugeMost = 64 << 20
 
 	memoryEvery = time.Second
 )

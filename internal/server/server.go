@@ -125,7 +125,8 @@ type metrics struct {
 func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 	o.Faults = o.Faults || o.Demo
 	s = newServer(cfg, o)
-	debug.SetMemoryLimit(heapLimit(cfg.Memory))
+	heap := heapLimit(cfg.Memory) - host.UseHugePages(min(cfg.Memory/16, hugeMost))
+	debug.SetMemoryLimit(heap)
 	bg, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	defer func() {
@@ -149,7 +150,7 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 	if !o.offline {
 		s.wg.Go(func() { s.heedRevoked(bg) })
 	}
-	s.wg.Go(func() { tendMemory(bg, s.volumes.cache, heapLimit(cfg.Memory)) })
+	s.wg.Go(func() { tendMemory(bg, s.volumes.cache, heap) })
 	if !o.Demo && !o.offline {
 		s.wg.Go(func() { s.keepIdentity(bg) })
 	}

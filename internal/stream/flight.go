@@ -51,6 +51,7 @@ func (w *Writer) send(fx effect) {
 		f.appends[i] = wire.Append{
 			Seg: s.id, Epoch: w.opts.Epoch, Offset: fx.at, Vec: f.vec, Done: w.answers,
 			User: uint64(f.slot)<<8 | uint64(i), Node: s.ids[i],
+			Paced: w.opts.Lane == catalog.Bulk, // else background work would give way to its own manifests
 		}
 	}
 	if w.stage(s, f) {

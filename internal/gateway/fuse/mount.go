@@ -143,13 +143,16 @@ func (m *Mount) attach(f *fs.FS, o Options) *raw {
 	return r
 }
 
+// maxTransfer is the most that one request reads or writes.
+const maxTransfer = 1 << 20
+
 func mountOptions(o Options, asks bool) *gofuse.MountOptions {
 	mo := &gofuse.MountOptions{
 		FsName: o.Name, Name: "atoll",
 		Options:       []string{"default_permissions"},
 		AllowOther:    o.AllowOther || os.Getuid() == 0,
-		MaxWrite:      1 << 20,
-		MaxReadAhead:  1 << 20,
+		MaxWrite:      maxTransfer,
+		MaxReadAhead:  maxTransfer,
 		MaxBackground: 128,
 		// The bytes are in memory, and a pipe holds less than MaxWrite.
 		DisableSplice:            true,

@@ -8,6 +8,7 @@ import (
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -277,11 +278,26 @@ func (r *raw) Read(_ <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.Rea
 	if in.Flags&syscall.O_NOATIME != 0 {
 		read = r.c.Peek
 	}
-	n, err := read(r.ctx(), r.node(in.NodeId), buf, int64(in.Offset))
-	if err != nil {
-		return nil, status(err)
+	b := host.Alloc(min(len(buf), maxTransfer)) // which disks fill faster than buf
+	n, err := read(r.ctx(), r.node(in.NodeId), b.Bytes(), int64(in.Offset))
+	if err != nil || n == 0 {
+		b.Release()
+		return gofuse.ReadResultData(nil), status(err)
 	}
-	return gofuse.ReadResultData(buf[:n]), gofuse.OK
+	b.SetLen(n)
+	return readResult{b}, gofuse.OK
+}
+
+// readResult is a gofuse.ReadResult in a buffer of ours. The library sends what Slices returns
+// before it calls Done, but what Bytes returns afterwards.
+type readResult struct{ buf *host.Buffer }
+
+func (r readResult) Slices() ([][]byte, gofuse.Status) { return [][]byte{r.buf.Bytes()}, gofuse.OK }
+func (r readResult) Size() int                         { return len(r.buf.Bytes()) }
+func (r readResult) Done()                             { r.buf.Release() }
+
+func (r readResult) Bytes(p []byte) ([]byte, gofuse.Status) {
+	return append(p[:0], r.buf.Bytes()...), gofuse.OK
 }
 
 // Writev answers WRITE.

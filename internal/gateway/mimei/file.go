@@ -409,7 +409,7 @@ func (r *reader) part(start, count int64) ([]byte, error) {
 	if count > maxData {
 		return nil, fail(mimei.ErrTooLarge, "%d bytes at once; read %d MiB at most, in pieces", count, maxData>>20)
 	}
-	p := make([]byte, count)
+	p := resultBytes(r.ctx, count)
 	n, err := r.readAt(p, pos)
 	return p[:n], err
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	machine "github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/value"
 	"github.com/atollstore/atoll/mimei"
 )
@@ -202,11 +203,31 @@ func (c *socket) serve(ctx context.Context, answer int, handle func(ctx context.
 		reply := cmp.Or(answer, kind)
 		c.wg.Go(func() {
 			defer func() { <-c.slots }()
-			if out := handle(ctx, kind, msg); out != nil {
+			var l loan
+			defer func() { l.buf.Release() }()
+			if out := handle(context.WithValue(ctx, loanKey{}, &l), kind, msg); out != nil {
 				c.send(reply, out)
 			}
 		})
 	}
+}
+
+// loan is memory that a call has until its reply is sent.
+type loan struct{ buf *machine.Buffer }
+
+type loanKey struct{}
+
+// maxLoan is its greatest size.
+const maxLoan = 8 << 20
+
+// resultBytes returns memory for the result of a call, with anything in it.
+func resultBytes(ctx context.Context, n int64) []byte {
+	l, _ := ctx.Value(loanKey{}).(*loan)
+	if l == nil || l.buf != nil || n > maxLoan {
+		return make([]byte, n)
+	}
+	l.buf = machine.Alloc(int(n))
+	return l.buf.Bytes()
 }
 
 // send writes a message of several parts; a client that does not take it is given up.
