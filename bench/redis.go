@@ -18,6 +18,9 @@ import (
 // redisTests are the tests of redis-benchmark that are run.
 var redisTests = []string{"set", "hset", "lpush", "sadd", "zadd", "get"}
 
+// redisKeys is from how many their keys and members are drawn.
+const redisKeys = 1_000_000
+
 // redisGoals are the parts of Redis's speed that are wanted, by how deep pipelines
 // are.
 var redisGoals = []struct {
@@ -57,11 +60,11 @@ func (b *versionsBench) redisRounds(ctx context.Context, ours, theirs redisServe
 		for _, g := range redisGoals {
 			for _, test := range redisTests {
 				b.tell("redis: round %d, %s, pipelines of %d", round+1, test, g.pipeline)
-				mine, used, err := ours.run(ctx, test, g.pipeline, b.second)
+				mine, used, err := ours.run(ctx, test, redisKeys, g.pipeline, b.second)
 				if err != nil {
 					return err
 				}
-				other, otherUsed, err := theirs.run(ctx, test, g.pipeline, b.second)
+				other, otherUsed, err := theirs.run(ctx, test, redisKeys, g.pipeline, b.second)
 				if err != nil {
 					return err
 				}
@@ -84,11 +87,11 @@ type redisServer struct{ port, pid int }
 // run returns how many requests of a test the server answers in a second, and the µs
 // of CPU that one takes. redis-benchmark knows numbers of requests only, so a short
 // run tells how many fill the time.
-func (s redisServer) run(ctx context.Context, test string, pipeline int, during time.Duration) (rate, used float64, err error) {
+func (s redisServer) run(ctx context.Context, test string, keys, pipeline int, during time.Duration) (rate, used float64, err error) {
 	n := int64(2000 * pipeline)
 	for range 2 {
 		before := cpu(s.pid)
-		out, err := exec.CommandContext(ctx, "redis-benchmark", "-p", strconv.Itoa(s.port), "-c", "50", "-d", "64", "-r", "1000000",
+		out, err := exec.CommandContext(ctx, "redis-benchmark", "-p", strconv.Itoa(s.port), "-c", "50", "-d", "64", "-r", strconv.Itoa(keys),
 			"-n", strconv.FormatInt(n, 10), "-P", strconv.Itoa(pipeline), "-t", test, "--csv").Output()
 		if err != nil {
 			return 0, 0, fmt.Errorf("redis-benchmark %s: %w", test, err)

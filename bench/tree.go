@@ -8,21 +8,24 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // Of the scenario with many files.
 const (
-	manyFiles   = 1_000_000
-	firstFiles  = manyFiles / 10 // with which the rest is compared
+	manyFiles   = 10_000_000
+	firstFiles  = manyFiles / 200 // with which the rest is compared
 	filesOfADir = 1000
 	fileMakers  = 6
 )
 
-// tree fills a file system of a server that may have 512 MB with a million files of 100
-// bytes, and looks whether anything takes longer, or more memory, than with a tenth of them.
+// tree fills a file system of a server that may have 512 MB with ten million files of 100
+// bytes, and looks whether anything takes longer, or more memory, than with few. The first and
+// the last are made on a mount, those between are copies.
 // It mounts, and so needs root.
 func (b *versionsBench) tree(ctx context.Context) error {
-	c, err := b.cluster(ctx, "tree", "--memory", "512M")
+	c, err := b.cluster(ctx, "tree", "--memory", "512M", "--disk-limit", "12G")
 	if err != nil {
 		return err
 	}
@@ -47,23 +50,39 @@ func (t *treeBench) run(ctx context.Context) error {
 	}
 	all := manyFiles / int(t.b.scale)
 	few := firstFiles / int(t.b.scale)
-	for _, part := range [][2]int{{0, few}, {few, all - few}, {all - few, all}} {
-		took, err := timed(func() error { return t.fill(ctx, part[0], part[1]) })
+	for _, from := range []int{0, all - few} {
+		if err := t.multiply(ctx, from/few-1); err != nil {
+			return err
+		}
+		took, err := timed(func() error { return t.fill(ctx, from, from+few) })
 		if err != nil {
 			return err
 		}
-		t.b.tell("tree: %d files, %.0f MB", part[1], memory(t.c))
-		if part[1] != all-few { // the first and the last are compared
-			t.add("making", "k/s", goal{}, float64(few)/took/1e3, part[1] == all)
-			if err := t.look(ctx, part[1] == all); err != nil {
-				return err
-			}
+		t.add("making", "k/s", goal{}, float64(few)/took/1e3, from > 0)
+		if err := t.look(ctx, from > 0); err != nil {
+			return err
 		}
 	}
 	took, err := timed(func() error { return t.c.run(ctx, "fs", "rm", "-r", "files:/tree") })
-	t.b.table.add("files: removing all", "k/s", goal{}, float64(all)/took/1e3)
+	t.b.table.add("files: removing the first and last", "k/s", goal{}, float64(2*few)/took/1e3)
 	t.b.table.add("files: so many", "M", goal{}, float64(all)/1e6)
 	return errors.Join(err, t.c.run(ctx, "umount", t.dir))
+}
+
+// multiply makes so many copies of the tree, two at a time. A mount would have to hear of each file.
+func (t *treeBench) multiply(ctx context.Context, copies int) error {
+	if err := t.c.run(ctx, "umount", t.dir); err != nil {
+		return err
+	}
+	g, gctx := errgroup.WithContext(ctx)
+	g.SetLimit(2)
+	for i := range copies {
+		g.Go(func() error { return t.c.run(gctx, "cp", "files:/tree", "files:/copy"+strconv.Itoa(i)) })
+		if i%20 == 19 {
+			t.b.tell("tree: copy %d of %d, %.0f MB", i+1, copies, memory(t.c))
+		}
+	}
+	return errors.Join(g.Wait(), t.mount(ctx))
 }
 
 // add notes a figure: with few files for later, with all beside that.
@@ -72,7 +91,7 @@ func (t *treeBench) add(what, unit string, g goal, v float64, all bool) {
 		t.at[what] = v
 		return
 	}
-	t.b.table.add("files: "+what+" (beside: a tenth)", unit, g, v, t.at[what])
+	t.b.table.add("files: "+what+" (beside: few)", unit, g, v, t.at[what])
 }
 
 func (t *treeBench) mount(ctx context.Context) error {
@@ -101,7 +120,7 @@ func (t *treeBench) fill(ctx context.Context, from, to int) error {
 
 // look measures what must not depend on the number of files.
 func (t *treeBench) look(ctx context.Context, all bool) error {
-	t.add("memory of the server", "MB", goal{most: 512}, memory(t.c), all)
+	t.add("most memory of the server", "MB", goal{most: 512}, memory(t.c), all)
 	var took []float64
 	for range 5 {
 		d, err := timed(func() error { return backup(ctx, t.c, "files") })

@@ -48,7 +48,7 @@ var scenarios = []scenario{
 }
 
 // measureVersions runs the scenarios that only names and prints the table. Data
-// lie in a new directory under dir, or here; at most 22 GiB at once.
+// lie in a new directory under dir, or here; at most 36 GiB at once.
 func measureVersions(ctx context.Context, bin, dir string, rounds, seconds int, scale int64, only *regexp.Regexp) (err error) {
 	if !slices.ContainsFunc(scenarios, func(s scenario) bool { return only.MatchString(s.name) }) {
 		return nil

@@ -264,9 +264,11 @@ func (j *copyJob) within(ctx context.Context, from, to fileSpec) error {
 		if err != nil {
 			return err
 		}
+		j.o.Begin(p, u.Size)
 		if err := src.CopyTo(ctx, p, dst, at); err != nil {
 			return err
 		}
+		j.o.Add(u.Size)
 		j.add(files.Copied{Files: u.Files, Bytes: u.Size})
 	}
 	return nil

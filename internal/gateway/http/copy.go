@@ -95,7 +95,10 @@ func (t *transfer) one(a *fs.Attr, p place) error {
 	if p.got && p.attr.IsDir() {
 		return fmt.Errorf("%s is a directory now; remove it first: %w", p.name, atoll.ErrExist)
 	}
-	name := hidden()
+	name := p.name
+	if p.got {
+		name = hidden()
+	}
 	made := t.made[a.Ino]
 	var err error
 	switch {
@@ -119,13 +122,16 @@ func (t *transfer) one(a *fs.Attr, p place) error {
 	if a.Nlink > 1 {
 		t.made[a.Ino] = made
 	}
+	if !p.got {
+		return nil
+	}
 	if err := t.to.c.Rename(p.dir, name, p.dir, p.name, 0); err != nil {
 		return errors.Join(err, t.to.c.Unlink(p.dir, name))
 	}
 	return nil
 }
 
-// file copies a file's bytes, without its holes, and gives it a hidden name.
+// file copies a file's bytes, without its holes, and gives it a name when it is whole.
 func (t *transfer) file(a *fs.Attr, dir uint64, name string, m fs.Make, set fs.Set) (uint64, error) {
 	ctx := t.from.ctx
 	in, err := t.to.c.Temp(dir, m)
@@ -160,10 +166,10 @@ func (t *transfer) file(a *fs.Attr, dir uint64, name string, m fs.Make, set fs.S
 	}
 	set.Fields |= fs.SetSize
 	set.Size = a.Size
-	if _, err := t.to.c.SetAttr(ctx, in.Ino, set); err != nil {
+	if err := t.attributes(a.Ino, in.Ino, set); err != nil {
 		return 0, err
 	}
-	if err := t.to.c.Fsync(ctx, in.Ino); err != nil {
+	if err := t.to.c.Barrier(ctx, in.Ino); err != nil {
 		return 0, err
 	}
 	_, err = t.to.c.Link(in.Ino, dir, name)
@@ -193,6 +199,25 @@ func (t *transfer) dir(a *fs.Attr, p place, m fs.Make, set fs.Set) error {
 	if err != nil {
 		return err
 	}
-	_, err = t.to.c.SetAttr(t.from.ctx, p.attr.Ino, set)
+	return t.attributes(a.Ino, p.attr.Ino, set)
+}
+
+// attributes gives a copy the extended attributes of its original, ACLs among them, and then the
+// others.
+func (t *transfer) attributes(from, to uint64, set fs.Set) error {
+	names, err := t.from.c.ListXattr(from)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		value, err := t.from.c.GetXattr(from, name)
+		if err == nil {
+			err = t.to.c.SetXattr(to, name, value, 0)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNoAttr) { // removed meanwhile
+			return err
+		}
+	}
+	_, err = t.to.c.SetAttr(t.from.ctx, to, set)
 	return err
 }

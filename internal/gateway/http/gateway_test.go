@@ -63,6 +63,12 @@ func (s *shelf) FileVersions(context.Context, string) ([]Version, error) {
 // serve starts a gateway and returns a client and its address.
 func serve(t *testing.T) (*api.Client, string) {
 	t.Helper()
+	return serveShelf(t, &shelf{})
+}
+
+// serveShelf is serve for who needs the file systems, too.
+func serveShelf(t *testing.T, b *shelf) (*api.Client, string) {
+	t.Helper()
 	open := func(name string) *fs.FS {
 		v := fstest.New(t, mediumtest.NewCluster(t, 3))
 		f, err := fs.Open(t.Context(), v.Volume, fs.Options{})
@@ -74,7 +80,8 @@ func serve(t *testing.T) (*api.Client, string) {
 		})
 		return f
 	}
-	s := httptest.NewServer(New(&shelf{open("now"), open("old")}, slog.New(slog.DiscardHandler)))
+	b.now, b.old = open("now"), open("old")
+	s := httptest.NewServer(New(b, slog.New(slog.DiscardHandler)))
 	c, err := api.NewClient(s.URL, api.Credential{}, nil)
 	no(t, err)
 	t.Cleanup(func() {
@@ -379,5 +386,28 @@ func TestTrashOverHTTP(t *testing.T) {
 	}
 	if got, err := tree.SetTrash(ctx, 0); err != nil || got.Days != 0 {
 		t.Errorf("kept for %+v, %v", got, err)
+	}
+}
+
+// What is restored from a version has its extended attributes, whether it was still there or not.
+func TestRestoreKeepsXattrs(t *testing.T) {
+	var b shelf
+	c, _ := serveShelf(t, &b)
+	old, now := b.old.Attach(fs.ClientOptions{}), b.now.Attach(fs.ClientOptions{})
+	defer old.Close()
+	defer now.Close()
+	dir, err := old.Make(fs.Root, "d", fs.Make{Mode: 0o40755})
+	no(t, err)
+	file, err := old.Make(dir.Ino, "f", fs.Make{Mode: 0o644})
+	no(t, errors.Join(err, old.SetXattr(dir.Ino, "user.path", []byte("d"), 0), old.SetXattr(file.Ino, "user.path", []byte("d/f"), 0)))
+	for range 2 {
+		no(t, files.At(c.Do, "now@old").CopyTo(t.Context(), "d", files.At(c.Do, "now"), "d"))
+		for _, path := range []string{"d", "d/f"} {
+			a, err := now.Walk(fs.Root, path)
+			no(t, err)
+			if v, err := now.GetXattr(a.Ino, "user.path"); string(v) != path {
+				t.Errorf("%s has %q, %v", path, v, err)
+			}
+		}
 	}
 }

@@ -325,7 +325,17 @@ func (f *FS) regular(ino uint64) (*inode, error) {
 // attributes before the call.
 func (c *Client) Fsync(ctx context.Context, ino uint64) error {
 	defer c.f.did(opSync, time.Now())
-	f := c.f
+	return c.f.store(ctx, ino, c.f.fsync)
+}
+
+// Barrier keeps a crash from leaving any later change of names or attributes without what a file
+// has now (F1). It does not wait until that is durable.
+func (c *Client) Barrier(ctx context.Context, ino uint64) error {
+	return c.f.store(ctx, ino, c.f.writeInode)
+}
+
+// store has write take an inode from memory, if anything can be there.
+func (f *FS) store(ctx context.Context, ino uint64, write func(context.Context, *inode) error) error {
 	if f.opts.ReadOnly {
 		return nil
 	}
@@ -338,5 +348,5 @@ func (c *Client) Fsync(ctx context.Context, ino uint64) error {
 		return err
 	}
 	defer f.put(in)
-	return f.fsync(ctx, in)
+	return write(ctx, in)
 }

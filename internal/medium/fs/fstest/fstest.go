@@ -61,6 +61,21 @@ func (v *Volume) Close() {
 	}
 }
 
+// Clone closes the volume and goes on with a clone of one of its versions.
+func (v *Volume) Clone(number uint64) {
+	v.t.Helper()
+	ctx := context.Background()
+	if err := v.Settled(ctx); err != nil {
+		v.t.Fatal(err)
+	}
+	rec, err := medium.Clone(ctx, v.owner.Options(), v.med, number, catalog.Medium{Name: fmt.Sprint("clone", v.count), Owner: "root"})
+	if err != nil {
+		v.t.Fatal(err)
+	}
+	v.Close()
+	v.next(rec.ID)
+}
+
 // Crash ends the owner as SIGKILL does, and has another take over. What used the
 // volume is ended by abort later.
 func (v *Volume) Crash(abort func()) {
