@@ -188,6 +188,19 @@ func (d *dirtyList) written(in *inode) {
 
 // writeAll writes what was dirty when it was called.
 func (f *FS) writeAll(ctx context.Context) error {
+	for called := time.Now(); ; { // many files in one write, and off the list for the next call
+		list := f.dirty.take(called, false)
+		if len(list) == 0 {
+			return f.writeRest(ctx)
+		}
+		if err := f.writeList(ctx, list); err != nil {
+			return err
+		}
+	}
+}
+
+// writeRest writes each inode that is listed, or that a writer has in hand.
+func (f *FS) writeRest(ctx context.Context) error {
 	f.dirty.mu.Lock()
 	list := make([]*inode, 0, len(f.dirty.queue)+len(f.dirty.busy))
 	for _, d := range f.dirty.queue {
