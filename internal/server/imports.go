@@ -164,7 +164,7 @@ func unchanged(ctx context.Context, o *openVolume, from medium.Version) error {
 }
 
 // claim makes an import the only user of a volume. ErrBusy when it has others.
-func (v *volumeSet) claim(ctx context.Context, o *openVolume, s *staging, connections func(string) int) error {
+func (v *volumeSet) claim(ctx context.Context, o *openVolume, s *staging, connections func(context.Context, string) int) error {
 	busy := func(what string) error {
 		return api.WithHint(fmt.Errorf("volume %q %s: %w", o.name, what, atoll.ErrBusy), "disconnect its clients first")
 	}
@@ -180,8 +180,8 @@ func (v *volumeSet) claim(ctx context.Context, o *openVolume, s *staging, connec
 			return api.WithHint(fmt.Errorf("volume %q is being imported to: %w", o.name, atoll.ErrBusy), "wait until that import has ended")
 		case !others:
 			return nil
-		case try >= 50 && connections(o.name) > 0:
-			return busy(fmt.Sprintf("has %d NBD connections", connections(o.name)))
+		case try >= 50 && connections(ctx, o.name) > 0:
+			return busy(fmt.Sprintf("has %d NBD connections", connections(ctx, o.name)))
 		case try >= 250: // what has just ended may take a moment to let go
 			return busy("is in use")
 		}

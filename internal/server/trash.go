@@ -63,17 +63,13 @@ func trashMessage(m catalog.Medium) *atollv1.TrashEntry {
 }
 
 // connections counts the NBD clients of a volume's working state here.
-func (b *backend) connections(name string) int {
+func (b *backend) connections(ctx context.Context, name string) int {
 	if b.s.nbd == nil {
 		return 0
 	}
-	n := 0
-	for _, c := range b.s.nbd.Connections() {
-		if c.Export == name {
-			n++
-		}
-	}
-	return n
+	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
+	defer cancel()
+	return b.s.nbd.Clients(ctx, name)
 }
 
 // unused sees to it that nobody uses a volume here, and closes it if it is open.
@@ -84,7 +80,7 @@ func (b *backend) unused(ctx context.Context, rec catalog.Medium) error {
 		return api.WithHint(fmt.Errorf("%s %s: %w", called(rec), what, atoll.ErrBusy), "disconnect its clients first")
 	}
 	for try := 0; ; try++ {
-		n := b.connections(rec.Name)
+		n := b.connections(ctx, rec.Name)
 		if n == 0 && b.s.volumes.closeID(ctx, rec.ID) {
 			return nil
 		}
@@ -161,7 +157,7 @@ func (b *backend) DeleteVolume(ctx context.Context, r *atollv1.DeleteVolumeReque
 	}
 	out := &atollv1.DeleteVolumeResponse{Bytes: b.describe(rec).GetLogBytes()}
 	if r.DryRun {
-		if n := b.connections(rec.Name); n > 0 {
+		if n := b.connections(ctx, rec.Name); n > 0 {
 			return nil, api.WithHint(fmt.Errorf("%s has %d NBD connections: %w", called(rec), n, atoll.ErrBusy), "disconnect its clients first")
 		}
 		o, err := b.s.volumes.acquire(ctx, rec) // only an open one tells its size

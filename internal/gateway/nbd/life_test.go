@@ -73,6 +73,31 @@ func TestLostConnection(t *testing.T) {
 	}
 }
 
+// A client that has hung up is not counted, once its last write has ended.
+func TestClientsThatLeft(t *testing.T) {
+	sh, m := newShelf("disk", 1<<20)
+	hung, free := make(chan struct{}), make(chan struct{})
+	m.Before = func(_ context.Context, op string, _, _ int64) error {
+		if op == "write" {
+			close(hung)
+			<-free
+		}
+		return nil
+	}
+	s, uri := serveUnix(t, sh, "disk", Options{Grace: time.Hour})
+	w := rawConn(t, uri, bothFlags)
+	w.want(repAck, optGo, nameBody("disk"))
+	w.command(cmdWrite, 0, 4096, 1, []byte{1})
+	<-hung
+	there := s.Clients(t.Context(), "disk")
+	w.nc.Close()
+	eventually(t, "the server sees the loss", func() bool { return s.list()[0].isGone(m) })
+	time.AfterFunc(20*time.Millisecond, func() { close(free) })
+	if left := s.Clients(t.Context(), "disk"); there != 1 || left != 0 {
+		t.Errorf("%d clients while it was there, %d when it had left", there, left)
+	}
+}
+
 // A client that sends a write and leaves before the server has begun to read requests
 // counts as lost too: its write does not land after those of the next one (N4).
 func TestLostBeforeRead(t *testing.T) {

@@ -212,6 +212,28 @@ func (s *Server) Connections() []ConnInfo {
 	return all
 }
 
+// Clients counts the connections to an export. Those whose clients have hung up are waited for
+// until their last requests have ended, and count only if ctx ends before.
+func (s *Server) Clients(ctx context.Context, export string) (n int) {
+	for _, c := range s.list() {
+		if c.info().Export != export {
+			continue
+		}
+		c.mu.Lock()
+		dev := c.mu.dev
+		c.mu.Unlock()
+		if c.isGone(dev) {
+			select {
+			case <-c.ended:
+				continue
+			case <-ctx.Done():
+			}
+		}
+		n++
+	}
+	return n
+}
+
 // Disconnect drops a connection by its ConnInfo.ID and reports whether it was
 // there. Its requests in flight end as after a crash of the client.
 func (s *Server) Disconnect(id uint64) bool {
