@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -46,16 +47,14 @@ func (f *slowFile) ReadAt(p []byte, off int64) (int, error) {
 	return f.File.ReadAt(p, off)
 }
 
-// What many requests need from the disk is read side by side, and the answers are right and in
-// order, also with changes in between.
-func TestReadsSideBySide(t *testing.T) {
+// onSlowDisk returns a database with n keys, none of which is in memory.
+func onSlowDisk(t *testing.T, n int) (*db.DB, *slowFS) {
 	disk := &slowFS{FS: vfs.NewMem()}
 	ctx := context.Background()
 	d, err := db.OpenFS(disk, db.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	const n = 20_000
 	err = d.Update(ctx, func(tx *db.Tx) error {
 		for i := range n {
 			tx.Set(fmt.Appendf(nil, "key%d", i), db.Value(fmt.Sprintf("\x00%0100d", i)), false)
@@ -71,6 +70,34 @@ func TestReadsSideBySide(t *testing.T) {
 	if d, err = db.OpenFS(disk, db.Options{}); err != nil {
 		t.Fatal(err)
 	}
+	return d, disk
+}
+
+// Requests that wait for a look ahead are answered, though the end of the input is behind them.
+func TestHalfCloseWhileCold(t *testing.T) {
+	const n = 2000
+	d, _ := onSlowDisk(t, n)
+	addr, s := start(t, resp.Options{})
+	s.put("db0", d)
+	c := dial(t, addr)
+	var b strings.Builder
+	for k := 0; k < n; k += 100 {
+		b.WriteString(encode("GET", fmt.Sprintf("key%d", k)))
+	}
+	io.WriteString(c, b.String())
+	c.Conn.(*net.TCPConn).CloseWrite()
+	for k := 0; k < n; k += 100 {
+		if have := c.reply(false); have != fmt.Sprintf("%0100d", k) {
+			t.Fatalf("key%d: %s", k, have)
+		}
+	}
+}
+
+// What many requests need from the disk is read side by side, and the answers are right and in
+// order, also with changes in between.
+func TestReadsSideBySide(t *testing.T) {
+	const n = 20_000
+	d, disk := onSlowDisk(t, n)
 	addr, s := start(t, resp.Options{})
 	s.put("db0", d)
 	c := dial(t, addr)

@@ -122,8 +122,8 @@ func (c *conn) goOn() {
 	}
 }
 
-// feed runs the requests in what was left and data. It returns false if the
-// connection has ended.
+// feed runs the requests in what was left and data. It returns false if no more
+// input is to be read now: the connection has ended, or these requests wait.
 func (c *conn) feed(data []byte) bool {
 	defer c.survive()
 	p := &c.parser
@@ -136,7 +136,7 @@ func (c *conn) feed(data []byte) bool {
 		if !own {
 			p.rest = append(p.rest, data...)
 		}
-		return true
+		return false
 	}
 	c.fetched = false
 	for len(data) > 0 && !c.stopped() {
