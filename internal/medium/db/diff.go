@@ -3,9 +3,10 @@ package db
 import (
 	"bytes"
 	"context"
-	"errors"
+	"sync"
 
-	"github.com/cockroachdb/pebble/v2"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/pebblefs"
 )
 
 // Change is a key that differs between two states of a database.
@@ -16,69 +17,72 @@ type Change struct {
 
 // Diff calls fn for each key that changed from one version, or state, to another
 // of the same database, in the order of spaces and names, until it returns false.
-// The cost is that of reading all keys, not their elements.
+// It reads the keys that were written in between, or that Pebble has compacted with them,
+// and none of their elements.
 func Diff(ctx context.Context, from, to *DB, fn func(Change) bool) error {
-	a, err := from.snapshotRows()
-	if err != nil {
-		return err
-	}
-	b, err := to.snapshotRows()
-	if err != nil {
-		return errors.Join(err, a.close())
-	}
-	for more := true; more && (a.on || b.on) && ctx.Err() == nil; {
-		c := 0
-		switch {
-		case !a.on:
-			c = 1
-		case !b.on:
-			c = -1
-		default:
-			c = bytes.Compare(a.it.Key(), b.it.Key())
+	// fn may wait for long, and for a turn. The end of a database does not wait for it.
+	ctx, cancel := context.WithCancelCause(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel(nil)
+	changes := make(chan Change, 256)
+	var err error
+	wg.Go(func() {
+		defer close(changes)
+		err = differences(ctx, from, to, changes)
+	})
+	wg.Go(func() {
+		select {
+		case <-from.quit:
+		case <-to.quit:
+		case <-ctx.Done():
 		}
-		var ch Change
-		if c <= 0 {
-			ch.Name, ch.Old = bytes.Clone(a.it.Key()[2:]), Kind(a.it.Value()[0]&^expires)
-		}
-		if c >= 0 {
-			ch.Name, ch.New = bytes.Clone(b.it.Key()[2:]), Kind(b.it.Value()[0]&^expires)
-		}
-		if c != 0 || !bytes.Equal(a.it.Value(), b.it.Value()) {
-			more = fn(ch)
-		}
-		if c <= 0 {
-			a.on = a.it.Next()
-		}
-		if c >= 0 {
-			b.on = b.it.Next()
+		cancel(atoll.ErrClosed)
+	})
+	for c := range changes {
+		if !fn(c) {
+			return nil
 		}
 	}
-	return errors.Join(context.Cause(ctx), a.close(), b.close())
+	return err
 }
 
-type rowWalk struct {
-	snap *pebble.Snapshot
-	it   *pebble.Iterator
-	on   bool
+// differences sends what Diff tells. Both indexes stay open until it returns.
+func differences(ctx context.Context, from, to *DB, changes chan<- Change) error {
+	for _, db := range []*DB{from, to} {
+		if err := db.beginRead(); err != nil {
+			return err
+		}
+		defer db.readers.Done()
+	}
+	return pebblefs.Diff(ctx, from.index, to.index, prefixRow, func(key, was, is []byte) bool {
+		select {
+		case changes <- Change{Name: bytes.Clone(key[2:]), Old: kindOf(was), New: kindOf(is)}:
+			return true
+		case <-ctx.Done():
+			return false
+		}
+	})
 }
 
-func (db *DB) snapshotRows() (*rowWalk, error) {
+// kindOf returns the kind of a row as it is stored.
+func kindOf(row []byte) Kind {
+	if len(row) == 0 {
+		return None
+	}
+	return Kind(row[0] &^ expires)
+}
+
+// beginRead gives Pebble what turns have changed, and makes the caller one of db.readers.
+func (db *DB) beginRead() error {
 	tx := db.Enter()
-	if err := db.Err(); err != nil {
-		tx.Leave()
-		return nil, err
-	}
+	defer tx.Leave()
 	if len(tx.dirty) > 0 {
 		tx.apply(false)
 	}
-	w := &rowWalk{snap: db.index.NewSnapshot()}
-	tx.Leave()
-	var err error
-	if w.it, err = w.snap.NewIter(&pebble.IterOptions{LowerBound: []byte{prefixRow}, UpperBound: []byte{prefixRow + 1}}); err != nil {
-		return nil, errors.Join(err, w.snap.Close())
+	if err := db.Err(); err != nil {
+		return err
 	}
-	w.on = w.it.First()
-	return w, nil
+	db.readers.Add(1)
+	return nil
 }
-
-func (w *rowWalk) close() error { return errors.Join(w.it.Close(), w.snap.Close()) }

@@ -278,10 +278,12 @@ func (db *DB) release(ctx context.Context) error {
 	}
 	db.fail(atoll.ErrClosed) // for whoever still calls
 	db.turn.Lock()
-	defer db.turn.Unlock()
 	db.memory.users.Add(-1)
 	db.tx.shelf.clear()
-	db.readers.Wait()
+	db.turn.Unlock()
+	db.readers.Wait() // none begins any more, but one may wait for the turn
+	db.turn.Lock()
+	defer db.turn.Unlock()
 	err := db.index.Close()
 	if db.store != nil {
 		err = errors.Join(err, db.store.Close(ctx))

@@ -32,6 +32,9 @@ import (
 // Table: generation, next number; count of directories, their names; count of
 // files, of each: number, size, count of extents (first block, blocks, page of the
 // volume each), count of names, names.
+//
+// The files are Pebble's. Its tables have a property "atoll.table", 16 bytes drawn by chance, by
+// which versions know those that they share. A table without it is taken to be shared with none.
 const (
 	magicOps   = 0x4f505441 // "ATPO"
 	magicTable = 0x54505441 // "ATPT"

@@ -13,6 +13,7 @@ import (
 func OpenStore(dir string, o *pebble.Options) (*pebble.DB, error) {
 	s := &scheduler{busy: true} // Open would wait for a compaction that began meanwhile
 	o.Experimental.CompactionScheduler, o.Experimental.SpanPolicyFunc = s, tablesByLetter
+	o.BlockPropertyCollectors = []func() pebble.BlockPropertyCollector{newTableID}
 	db, err := pebble.Open(dir, o)
 	if err == nil && !o.ReadOnly {
 		s.Done()
