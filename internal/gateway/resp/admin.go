@@ -35,7 +35,7 @@ func serverCommands() []command {
 		{"multi", 1, now, 0, 0, 0, (*conn).multiStart},
 		{"exec", 1, now, 0, 0, 0, (*conn).exec},
 		{"discard", 1, now, 0, 0, 0, (*conn).discard},
-		{"watch", -2, read | now, 1, -1, 1, (*conn).watch},
+		{"watch", -2, read | now | awaits, 1, -1, 1, (*conn).watch},
 		{"unwatch", 1, 0, 0, 0, 0, (*conn).unwatch},
 		{"wait", 3, 0, 0, 0, 0, (*conn).waitCopies},
 		{"save", 1, notMulti, 0, 0, 0, (*conn).save},

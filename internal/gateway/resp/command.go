@@ -24,6 +24,7 @@ const (
 	listener                   // allowed while subscribed
 	admin
 	blocking
+	awaits // changes by others, so the database has to be there
 )
 
 // command is a command of Redis.
@@ -118,7 +119,7 @@ func (c *conn) call(cmd *command, a [][]byte) {
 		c.forward(cmd, a)
 		return
 	}
-	if !c.use(cmd.flags&write != 0, func() { c.call(cmd, a) }, a) {
+	if !c.use(cmd.flags, func() { c.call(cmd, a) }, a) {
 		return
 	}
 	c.db.used = c.l.now
@@ -226,20 +227,21 @@ func (s *Server) reap() {
 
 // use makes c.db the database that is selected. If that takes time it returns
 // false, and then runs the command later; a are its arguments, which are kept.
-func (c *conn) use(change bool, again func(), a [][]byte) bool {
-	s := c.l.s
+func (c *conn) use(need flags, again func(), a [][]byte) bool {
+	s, create := c.l.s, need&(write|awaits) != 0
 	if c.db == nil || c.db.DB == s.empty || c.db.DB.Err() != nil {
 		c.db = s.known(c.user, c.dbName)
 	}
-	if o := c.db; o != nil && (o.DB != s.empty || o.fresh && !change) {
+	running := c.multi != nil && c.multi.running
+	if o := c.db; o != nil && (o.DB != s.empty || (o.fresh || running) && !create) {
 		o.fresh = false
-		if change && !o.Writer {
+		if need&write != 0 && !o.Writer {
 			c.readOnly()
 			return false
 		}
 		return true
 	}
-	if c.multi != nil && c.multi.running {
+	if running {
 		c.fail("TRYAGAIN the database was closed during the transaction")
 		return false
 	}
@@ -247,11 +249,11 @@ func (c *conn) use(change bool, again func(), a [][]byte) bool {
 		a[i] = bytes.Clone(a[i])
 	}
 	c.leaveFar()
-	c.await(c.dbName, change, again, func(err error) {
+	c.await(c.dbName, create, again, func(err error) {
 		there := errors.As(err, new(*Elsewhere))
 		switch {
 		case there && !c.relayed:
-			c.goFar(change, again)
+			c.goFar(create, again)
 		case there, c.relayed && errors.Is(err, atoll.ErrClosed): // the other server is to look for it
 			c.fail(movedOn)
 			c.leave()
@@ -264,12 +266,12 @@ func (c *conn) use(change bool, again func(), a [][]byte) bool {
 
 // goFar begins a session at the server that has the selected database open, or opens it
 // here if none has any more, and runs again or fails in the loop.
-func (c *conn) goFar(change bool, again func()) {
+func (c *conn) goFar(create bool, again func()) {
 	s, g := c.l.s, guest{c.user, c.dbName, c.proto}
 	life, end := context.WithCancel(context.Background())
 	c.endFar = end
 	c.leaveFor(func() func() {
-		o, f, err := s.openAnywhere(life, g, change)
+		o, f, err := s.openAnywhere(life, g, create)
 		if err == nil && f == nil {
 			s.hand(g.User, g.DB, o)
 		}

@@ -114,7 +114,7 @@ func (c *conn) exec(_ *db.Tx, a [][]byte) {
 	for _, q := range m.list {
 		need |= q.cmd.flags & (read | write)
 	}
-	if need != 0 && !c.use(need&write != 0, func() { c.exec(nil, a) }, nil) {
+	if need != 0 && !c.use(need, func() { c.exec(nil, a) }, nil) {
 		if !c.away {
 			c.multi, c.watched = nil, nil
 		}
@@ -142,7 +142,7 @@ func (c *conn) exec(_ *db.Tx, a [][]byte) {
 	for _, q := range m.list {
 		var tx *db.Tx
 		if q.cmd.flags&(read|write) != 0 {
-			if !c.use(q.cmd.flags&write != 0, nil, nil) {
+			if !c.use(q.cmd.flags&write, nil, nil) {
 				continue
 			}
 			if c.full(q.cmd) {

@@ -130,6 +130,47 @@ func TestHalfClose(t *testing.T) {
 	}
 }
 
+// A lock that was taken and given back meanwhile is a change.
+func TestWatchMissingKey(t *testing.T) {
+	addr, _ := start(t, resp.Options{})
+	a, b := dial(t, addr), dial(t, addr)
+	for key, want := range map[string]string{"lock": "(nil)", "other": "[+PONG]"} {
+		a.want("+OK", "WATCH", "lock")
+		b.want(":0", "DEL", "lock")
+		b.want("+OK", "SET", key, "1")
+		b.want(":1", "DEL", key)
+		a.want("+OK", "MULTI")
+		a.want("+QUEUED", "PING")
+		a.want(want, "EXEC")
+	}
+}
+
+// Databases with numbers seem to be there before anybody has written to them.
+func TestBeforeFirstWrite(t *testing.T) {
+	addr, _ := start(t, resp.Options{})
+	a, b := dial(t, addr), dial(t, addr)
+	a.want("+OK", "MULTI")
+	a.want("+QUEUED", "GET", "n")
+	a.want("+QUEUED", "EXISTS", "n")
+	a.want("[(nil) :0]", "EXEC")
+
+	a.want("+OK", "WATCH", "n")
+	b.want(":1", "INCR", "n")
+	a.want("+OK", "MULTI")
+	a.want("+QUEUED", "SET", "n", "lost update")
+	a.want("(nil)", "EXEC")
+
+	a.want("+OK", "SELECT", "1")
+	b.want("+OK", "SELECT", "1")
+	io.WriteString(a, encode("XREAD", "BLOCK", "0", "STREAMS", "s", "0"))
+	for !strings.Contains(b.do("INFO", "clients"), "blocked_clients:1") {
+	}
+	b.want("1-1", "XADD", "s", "1-1", "f", "v")
+	if have := a.reply(false); have != "[[s [[1-1 [f v]]]]]" {
+		t.Errorf("XREAD: %s", have)
+	}
+}
+
 func TestMulti(t *testing.T) {
 	addr, _ := start(t, resp.Options{})
 	a, b := dial(t, addr), dial(t, addr)

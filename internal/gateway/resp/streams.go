@@ -19,7 +19,7 @@ func streamCommands() []command {
 		{"xdel", -3, write, 1, 1, 1, (*conn).xdel},
 		{"xtrim", -4, write, 1, 1, 1, (*conn).xtrim},
 		{"xsetid", -3, write, 1, 1, 1, (*conn).xsetid},
-		{"xread", -4, read | blocking, 0, 0, 0, (*conn).xread},
+		{"xread", -4, read | blocking | awaits, 0, 0, 0, (*conn).xread},
 		{"xreadgroup", -7, write | blocking, 0, 0, 0, (*conn).xread},
 		{"xgroup", -2, write, 2, 2, 1, (*conn).xgroup},
 		{"xack", -4, write, 1, 1, 1, (*conn).xack},

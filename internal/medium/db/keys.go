@@ -3,6 +3,7 @@ package db
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -61,15 +62,40 @@ func (tx *Tx) Kind(name []byte) Kind {
 // Exists reports whether there is a key.
 func (tx *Tx) Exists(kind Kind, name []byte) bool { return tx.one(kind, name) != nil }
 
-// Version returns the sequence number of a key's last change, 0 if there is none.
-// While it stays the same, so did the key.
+// Version returns a number for the state of a key. While it stays the same so did the key, and
+// one that is missing was never there in between. When very many missing keys are asked about,
+// the number of one may change without a reason. It is not for transactions.
 func (tx *Tx) Version(kind Kind, name []byte) uint64 {
 	var last uint64
 	for _, r := range tx.rows(kind, name) {
-		r.row.whole = true
 		last = max(last, r.row.seq)
 	}
+	if last == 0 {
+		return tx.absent.number(tx.shelf.hash(name))
+	}
 	return last
+}
+
+// absences numbers the times for which keys are missing, by the hashes of their names.
+type absences struct {
+	last uint64 // counts down, away from sequence numbers
+	of   map[uint64]uint64
+}
+
+const maxAbsences = 64 << 10
+
+func (a *absences) number(hash uint64) uint64 {
+	if a.of[hash] == 0 {
+		if a.of == nil {
+			a.of = make(map[uint64]uint64)
+		}
+		if len(a.of) >= maxAbsences {
+			maps.DeleteFunc(a.of, func(_, n uint64) bool { return n-a.last >= maxAbsences/2 })
+		}
+		a.last--
+		a.of[hash] = a.last
+	}
+	return a.of[hash]
 }
 
 // Del removes a key and reports whether there was one.

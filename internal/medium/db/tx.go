@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io"
 	"time"
 
@@ -25,6 +26,7 @@ type Tx struct {
 	shelf  *shelf          // what was in recs or read; nil in transactions
 	cold   int             // for so many units more it is worth to look ahead
 	writes *writes         // nil until that was first done
+	absent absences        // of keys whose Version was asked for
 	dirty  []*rec
 	order  []*rec // the first ones of dirty by key
 
@@ -175,6 +177,9 @@ func (tx *Tx) touch(r *rec) {
 	if !r.dirty {
 		r.dirty = true
 		tx.dirty = append(tx.dirty, r)
+	}
+	if len(tx.absent.of) > 0 && r.row != nil {
+		delete(tx.absent.of, maphash.String(tx.shelf.seed, r.key[2:]))
 	}
 	if tx.txn == nil && len(tx.db.txns) > 0 && r.key[0] == prefixElement {
 		tx.db.changed[r.key] = tx.seq()
