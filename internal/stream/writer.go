@@ -295,9 +295,12 @@ func (w *Writer) ask(ctx context.Context, kind eventKind) error {
 		ctx, cancel = context.WithTimeout(ctx, atoll.RequestTimeout)
 		defer cancel()
 	}
-	a := ask{kind, make(chan error, 1)}
+	a, asks := ask{kind, make(chan error, 1)}, w.asks
+	if ctx.Err() != nil {
+		asks = nil // nothing is begun for who has given up
+	}
 	select {
-	case w.asks <- a:
+	case asks <- a:
 	case <-w.dead:
 		return w.err
 	case <-ctx.Done():
@@ -546,10 +549,10 @@ func (w *Writer) end() {
 		w.do(fx)
 	}
 	w.err = w.core.stopped
-	w.closing.Store(true)
 	w.cancel()
 	w.timer.Stop()
 	close(w.dead)
+	w.closing.Store(true) // only now, so that who sees it finds the reason
 	w.failQueued()
 	for _, f := range w.flights {
 		if f.pending > 0 {

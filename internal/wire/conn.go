@@ -33,6 +33,7 @@ type conn struct {
 		sync.Mutex // guards the fields below and the state of every call
 		raw        net.Conn
 		cause      error // why it was killed
+		refusal    error // why it could not be made
 		dead       bool  // takes no more requests
 		up         bool  // hello was answered
 		calls      []*call
@@ -94,6 +95,9 @@ func (c *conn) run() {
 	c.mu.dead = true
 	if c.mu.cause != nil {
 		err = c.mu.cause
+	}
+	if !made {
+		c.mu.refusal = err
 	}
 	c.mu.Unlock()
 	c.link.gone(c, made, err)
@@ -322,6 +326,9 @@ func (c *conn) endAll(err error, t time.Time) {
 func (c *conn) register(m method, cost int, app *Append, dst []byte) (*call, uint64, <-chan struct{}, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.mu.refusal != nil {
+		return nil, 0, nil, c.mu.refusal
+	}
 	if c.mu.dead {
 		return nil, 0, nil, fmt.Errorf("reach %s: %w", c.link.o.addr, atoll.ErrUnreachable)
 	}
