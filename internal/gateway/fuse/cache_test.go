@@ -102,9 +102,14 @@ func TestHandleOfRemoved(t *testing.T) {
 	no(t, err)
 	no(t, unix.Close(fd))
 	no(t, os.Remove(file))
-	if fd, err := unix.OpenByHandleAt(int(dir.Fd()), h, unix.O_RDONLY); !errors.Is(err, unix.ESTALE) {
-		t.Errorf("opened a removed file: %d, %v", fd, err)
-	}
+	eventually(t, func() error { // the kernel keeps the file until we have heard that it was closed
+		fd, err := unix.OpenByHandleAt(int(dir.Fd()), h, unix.O_RDONLY)
+		if errors.Is(err, unix.ESTALE) {
+			return nil
+		}
+		no(t, err)
+		return errors.Join(errors.New("opened a removed file"), unix.Close(fd))
+	})
 }
 
 // Who reads through the kernel's cache finds what an asynchronous direct write has

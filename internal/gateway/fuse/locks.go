@@ -111,7 +111,7 @@ func (m *mirror) lock(ino uint64, who fs.LockHolder, l fs.Lock) error {
 	}
 	if l.Kind == fs.Unlock && l.From == 0 && l.To == math.MaxInt64 {
 		delete(m.files, k)
-		return unix.Close(fd)
+		return errors.Join(setLock(fd, l), unix.Close(fd)) // a child that is being started has the file, too
 	}
 	err := setLock(fd, l)
 	if errors.Is(err, unix.EAGAIN) {

@@ -54,6 +54,7 @@ func TestLocks(t *testing.T) {
 				no(t, lock(b, true))
 				no(t, unix.Close(b)) // which gives it back
 				eventually(t, func() error { return lock(a, true) })
+				no(t, lock(a, false)) // of a close the kernel tells only later
 				no(t, unix.Close(a))
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
+	"io"
 	"log/slog"
 	"math/big"
 	"net"
@@ -570,8 +571,7 @@ func TestActivation(t *testing.T) {
 		}
 		sh := &shelf{disks: map[string]Device{"": nbdtest.NewMemory(4711)}, infos: map[string]Info{}}
 		s := Serve(Options{Listeners: ls, Exports: sh})
-		eventually(t, "a client", func() bool { return s.nextID.Load() > 0 })
-		eventually(t, "no client", func() bool { return len(s.Connections()) == 0 })
+		io.Copy(io.Discard, os.Stdin) // until the client is done
 		s.Close()
 		return
 	}
@@ -591,6 +591,10 @@ func TestActivation(t *testing.T) {
 	cmd := exec.Command("/bin/sh", "-c", `LISTEN_PID=$$ exec "$0" -test.run '^TestActivation$'`, os.Args[0])
 	cmd.Env = append(os.Environ(), "LISTEN_FDS=1", "NBD_TEST_INHERIT=1")
 	cmd.ExtraFiles = []*os.File{f}
+	running, err := cmd.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -600,7 +604,7 @@ func TestActivation(t *testing.T) {
 	} else {
 		c.Close()
 	}
-	if err := cmd.Wait(); err != nil {
+	if err := errors.Join(running.Close(), cmd.Wait()); err != nil {
 		t.Error(err)
 	}
 }
