@@ -515,8 +515,8 @@ func (c *copier) read(ctx context.Context, pieces []piece, dst []byte) error {
 		return err
 	}
 	const span = 256
-	scratch := host.Alloc(span * atoll.BlockSize)
-	defer scratch.Release()
+	var scratch *host.Buffer
+	defer func() { scratch.Release() }()
 	for i := 0; i < len(pieces); {
 		first, j, used := pieces[i].at, i+1, pieces[i].blocks
 		end := first + used
@@ -530,6 +530,9 @@ func (c *copier) read(ctx context.Context, pieces []piece, dst []byte) error {
 			}
 			dst, i = dst[used.Bytes():], j
 			continue
+		}
+		if scratch == nil {
+			scratch = host.Alloc(span * atoll.BlockSize)
 		}
 		p := scratch.Bytes()[:(end - first).Bytes()]
 		if err := c.from.read(ctx, c.m.opts.Nodes, first, p); err != nil {

@@ -256,6 +256,7 @@ func (w *encoding) send(b *codedBatch, i int) {
 		vec := host.NewVec()
 		vec.Add(headers[k], headers[k].Bytes())
 		vec.Add(buf, buf.Bytes())
+		vec.SetSound() // the checksums were made of these very bytes
 		headers[k].Release()
 		b.vecs = append(b.vecs, vec)
 		a := &b.appends[k]

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/segment"
@@ -80,16 +82,22 @@ func (v *Volume) compact(ctx context.Context, from ...atoll.Ordinal) (moved atol
 	return 0, fmt.Errorf("compact segments %v of volume %v: versions came and went meanwhile: %w", from, v.id, atoll.ErrBusy)
 }
 
+// cargoAtOnce is in how many segments cargo looks at once: each is many small reads.
+const cargoAtOnce = 4
+
 // cargo finds what is live in segments.
-func (v *Volume) cargo(ctx context.Context, from []atoll.Ordinal) (list []medium.Cargo, err error) {
-	for _, o := range from {
-		runs, err := v.liveRuns(ctx, o)
-		if err != nil {
-			return nil, err
-		}
-		list = append(list, medium.Cargo{Ordinal: o, Live: runs})
+func (v *Volume) cargo(ctx context.Context, from []atoll.Ordinal) ([]medium.Cargo, error) {
+	list := make([]medium.Cargo, len(from))
+	var group errgroup.Group
+	group.SetLimit(cargoAtOnce)
+	for i, o := range from {
+		group.Go(func() (err error) {
+			list[i].Ordinal = o
+			list[i].Live, err = v.liveRuns(ctx, o)
+			return err
+		})
 	}
-	return list, nil
+	return list, group.Wait()
 }
 
 // liveRuns finds what is live in a segment. A piece that was born at x can be in
