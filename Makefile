@@ -6,7 +6,7 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X main.version=$(VERSION)
 export CGO_ENABLED ?= 0
 
-.PHONY: build demo test race chaos suites lint bench bench-files generate packages man clean
+.PHONY: build demo test compile race chaos suites lint bench bench-files generate packages man clean
 
 build:            ## the static binary, bin/atoll
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/atoll ./cmd/atoll
@@ -18,8 +18,11 @@ packages:         ## Debian packages that the tests use (needs root)
 	@bash scripts/packages.sh
 
 test:             ## every test
-	@$(MAKE) --no-print-directory -j 2 packages build
+	@$(MAKE) --no-print-directory -j 2 packages compile
 	@bash scripts/test.sh
+
+compile:          # what the tests need, while packages are installed; "build" shares nothing with them
+	$(GO) build ./...
 
 race:             ## the unit tests under the race detector
 	CGO_ENABLED=1 ATOLL_SIM_SEEDS=20 $(GO) test -race -short -timeout 30m ./...

@@ -13,7 +13,7 @@ for dir in "${TMPDIR:-/tmp}" /tmp /var/tmp /dev/shm; do
 done
 # Tests of the real binary wait half of their time, for leases and restarts: so
 # more of them at a time than there are cores. The longest come first, so that
-# none is left to run alone.
-$go test -p 2 -parallel 4 -timeout 40m ./e2e/... ./internal/sim ./internal/server ./...
+# none is left to run alone. Vetting is left to "make lint".
+$go test -vet=off -p 2 -parallel 4 -timeout 40m ./e2e/... ./internal/sim ./internal/server ./...
 # The same simulation with known protocol bugs switched on must find each.
-$go test -timeout 30m -tags atollbugs -run 'TestKnownBugs' ./internal/sim
+$go test -vet=off -timeout 30m -tags atollbugs -run 'TestKnownBugs' ./internal/sim
