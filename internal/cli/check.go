@@ -128,9 +128,9 @@ func (a *App) CheckCommand(offline OfflineCheck) *cobra.Command {
 	var disks []string
 	cmd := &cobra.Command{
 		Use: "check [NAME...]", Aliases: []string{"fsck"},
-		Short:   "Prove all volumes consistent, of a cluster or of a stopped server",
+		Short:   "Prove all media consistent, of a cluster or of a stopped server",
 		GroupID: "look",
-		Long: `Compares maps, manifests and segments of the volumes named, or of all of them,
+		Long: `Compares maps, manifests and segments of the media named, or of all of them,
 with each other; reads and writes go on meanwhile. With --read, every copy is
 read and verified, and what is damaged is mended.
 
@@ -138,7 +138,7 @@ With --data, the data of a server that is stopped are checked where they lie;
 name its --disk directories, too, if it has some. That is possible for a server
 that is a cluster by itself.
 
-Without names, volumes in the trash are checked, too, and deleted ones that
+Without names, media in the trash are checked, too, and deleted ones that
 clones need.
 
 Exit code 8: something is damaged and could not be repaired. Exit code 7: all
@@ -313,10 +313,10 @@ func (s *checkSum) end(err error) error {
 		}
 		s.broken = errors.Join(s.broken, s.a.plain(all))
 	}
-	volumes := func(n int) string { return fmt.Sprintf("%d of %s", n, plural(len(s.all), "volume", "volumes")) }
+	some := func(n int) string { return fmt.Sprintf("%d of %s", n, plural(len(s.all), "medium", "media")) }
 	switch {
 	case s.damaged > 0:
-		return errors.Join(fmt.Errorf("%s damaged beyond repair: %w", volumes(s.damaged), atoll.ErrCorrupt), err)
+		return errors.Join(fmt.Errorf("%s damaged beyond repair: %w", some(s.damaged), atoll.ErrCorrupt), err)
 	case err != nil:
 		return err
 	case s.broken != nil:
@@ -324,13 +324,13 @@ func (s *checkSum) end(err error) error {
 	case s.failed > 0 && len(s.all) == 1:
 		return s.first
 	case s.failed > 0:
-		return fmt.Errorf("%s could not be checked: %w", volumes(s.failed), s.first)
+		return fmt.Errorf("%s could not be checked: %w", some(s.failed), s.first)
 	case s.unchecked > 0:
-		return api.WithHint(fmt.Errorf("%s: not all could be looked at, the rest is consistent: %w", volumes(s.unchecked), atoll.ErrUnavailable),
+		return api.WithHint(fmt.Errorf("%s: not all could be looked at, the rest is consistent: %w", some(s.unchecked), atoll.ErrUnavailable),
 			`"atoll node ls" shows which nodes are down; check again when they are back`)
 	}
 	if s.a.output == "table" {
-		fmt.Fprintf(s.a.Out, "%s consistent\n", plural(len(s.all), "volume", "volumes"))
+		fmt.Fprintf(s.a.Out, "%s consistent\n", plural(len(s.all), "medium", "media"))
 	}
 	return nil
 }

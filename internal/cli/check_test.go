@@ -72,13 +72,13 @@ func TestCheckAll(t *testing.T) {
 		code    int
 		want    []string
 	}{
-		{"a b", nil, 0, []string{"consistent  a: 5 blocks mapped\n", "consistent  b: ", "\n2 volumes consistent\n"}},
-		{"a b", []string{"b", "--read"}, 0, []string{"consistent  b: 5 blocks mapped; 3 MiB of copies read", "\n1 volume consistent\n"}},
+		{"a b", nil, 0, []string{"consistent  a: 5 blocks mapped\n", "consistent  b: ", "\n2 media consistent\n"}},
+		{"a b", []string{"b", "--read"}, 0, []string{"consistent  b: 5 blocks mapped; 3 MiB of copies read", "\n1 medium consistent\n"}},
 		{"a hurt away", nil, ExitDamaged, []string{"damaged     hurt: ", "block 3 is gone\n", "unchecked   away: ", "node 2 is down\n"}},
 		{"a away", nil, ExitUnavailable, []string{"consistent  a", "unchecked   away"}},
-		{"a gone", nil, 0, []string{"\n1 volume consistent\n"}}, // removed meanwhile
+		{"a gone", nil, 0, []string{"\n1 medium consistent\n"}}, // removed meanwhile
 		{"a", []string{"gone"}, ExitNotFound, []string{"failed      gone: "}},
-		{"", nil, 0, []string{"0 volumes consistent"}},
+		{"", nil, 0, []string{"0 media consistent"}},
 	} {
 		f.volumes = nil
 		for _, name := range strings.Fields(w.volumes) {
@@ -131,7 +131,7 @@ func TestCheckStopped(t *testing.T) {
 		return nil
 	}
 	code, out, err := runCheck(t, offline, "--data", "/d", "--disk", "/x", "--disk", "/y", "--read", "a", "vol/b")
-	if code != ExitUnavailable || !strings.Contains(out, "failed      b: open it") || !strings.Contains(err, "1 of 2 volumes could not be checked") {
+	if code != ExitUnavailable || !strings.Contains(out, "failed      b: open it") || !strings.Contains(err, "1 of 2 media could not be checked") {
 		t.Errorf("%d\n%s%s", code, out, err)
 	}
 	busy := func(context.Context, string, []string, []string, bool, func(string, *atollv1.CheckVolumeResponse, error)) error {
