@@ -624,16 +624,17 @@ func (c calls) MFSetObject(ctx context.Context, fsid string, obj any) error {
 	if err != nil {
 		return err
 	}
-	t.Hold(fresh.Ino) // Temp's own hold may end with it
-	if err := t.Write(ctx, fresh.Ino, text, 0, false); err != nil {
-		return err
+	err = t.Write(ctx, fresh.Ino, text, 0, false)
+	if err == nil && kind != "" {
+		err = t.SetXattr(fresh.Ino, attrType, []byte(kind), 0)
 	}
-	if kind != "" {
-		if err := t.SetXattr(fresh.Ino, attrType, []byte(kind), 0); err != nil {
-			return err
-		}
+	if err == nil {
+		err = h.swap(ctx, t, ino, fresh.Ino)
 	}
-	return h.swap(ctx, t, ino, fresh.Ino)
+	if err != nil {
+		t.Forget(fresh.Ino, 1)
+	}
+	return err
 }
 
 // swap puts a new file in the place of the handle's.
@@ -663,6 +664,7 @@ func (h *handle) swap(ctx context.Context, t tree, old, fresh uint64) error {
 		}
 	}
 	f.mu.Lock()
+	old = f.ino // which another call may have replaced, or followed
 	f.ino, f.typed = fresh, true
 	f.mu.Unlock()
 	t.Forget(old, 1)

@@ -407,7 +407,6 @@ func (m *importer) beginMac(ctx context.Context, i *item) error {
 		return err
 	}
 	f.ino = a.Ino
-	f.t.Hold(f.ino)
 	m.file = f
 	m.leaveMac = v.Leave
 	return nil

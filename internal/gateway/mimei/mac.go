@@ -195,7 +195,6 @@ func (s *Service) temporary(ctx context.Context, x *session) (string, error) {
 	}
 	a, err := v.Files.Temp(rootIno, files.Make{Mode: unix.S_IFREG | 0o600})
 	if err == nil {
-		v.Files.Hold(a.Ino)
 		h.file.visit, h.file.ino = v, a.Ino
 		return s.keepFile(ctx, h, nil)
 	}

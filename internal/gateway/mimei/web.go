@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"sync"
 	"time"
@@ -170,6 +171,9 @@ func (s *Service) accept(w http.ResponseWriter, r *http.Request) (*socket, error
 	if err != nil {
 		s.calls.Done()
 		return nil, err
+	}
+	if u, ok := conn.NetConn().(*net.UnixConn); ok { // whose buffers do not grow by themselves
+		_ = u.SetWriteBuffer(maxLoan)
 	}
 	conn.SetReadLimit(maxRequest)
 	return &socket{s: s, conn: conn, slots: make(chan struct{}, maxAtOnce)}, nil
