@@ -141,10 +141,10 @@ func (c *Catalog) changeCertificate(ctx context.Context, n Certificate, change f
 // keepExpired is how long certificates are listed that have expired: clocks differ.
 const keepExpired = 24 * time.Hour
 
-// dropCertificates forgets those that have expired.
+// dropCertificates forgets those that have expired, but none that was revoked: the clock may be wrong.
 func (c *Catalog) dropCertificates(ctx context.Context) error {
 	for subject, old := range c.State().Certificates {
-		if now().Sub(old.Expires) < keepExpired {
+		if now().Sub(old.Expires) < keepExpired || !old.Revoked.IsZero() {
 			continue
 		}
 		key := certPrefix + subject

@@ -68,20 +68,23 @@ func TestCertificates(t *testing.T) {
 	}
 }
 
-// What has expired is forgotten.
+// What has expired is forgotten, unless it was revoked.
 func TestExpiredCertificates(t *testing.T) {
 	m := NewMemory(MemoryOptions{})
 	defer m.Close()
 	c := openCatalog(t, m.Client("a"))
 	defer c.Close()
 	past := time.Now().Add(-2 * keepExpired)
+	if _, err := c.RevokeCertificate(t.Context(), Certificate{User: "thief"}, past); err != nil {
+		t.Fatal(err)
+	}
 	for _, n := range []Certificate{{User: "old", Expires: past}, {User: "new", Expires: time.Now().Add(time.Hour)}, {User: "third", Expires: past}} {
 		if _, err := c.NoteCertificate(t.Context(), n); err != nil {
 			t.Fatal(err)
 		}
 	}
 	c.await(t.Context(), c.rev()+1)
-	if got := c.State().Certificates; len(got) != 1 || !got["user/new"].Expires.After(time.Now()) {
+	if got := c.State().Certificates; len(got) != 2 || got["user/thief"].Revoked.IsZero() || !got["user/new"].Expires.After(time.Now()) {
 		t.Errorf("%+v", got)
 	}
 }

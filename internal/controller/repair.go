@@ -24,6 +24,9 @@ const (
 	// giveUp is how long the new member of a move may be down before another
 	// one is chosen, if that is less than the time for old ones.
 	giveUp = 30 * time.Second
+	// clockSlack is how far ahead a noted time may be. Beyond, it is of a clock that was
+	// wrong, and is not waited for.
+	clockSlack = time.Minute
 )
 
 // startMove and cancelMove are changes that the planner wants.
@@ -52,7 +55,7 @@ type repairPlan struct {
 func planRepair(st *catalog.State, now time.Time, after time.Duration) repairPlan {
 	r := newRepairer(st, now, after)
 	for _, n := range r.nodes {
-		if n.State != catalog.NodeRemoved && gone(n) == n.Down.IsZero() {
+		if n.State != catalog.NodeRemoved && (gone(n) == n.Down.IsZero() || n.Down.Sub(now) > clockSlack) {
 			r.out.Down = append(r.out.Down, n)
 		}
 	}
@@ -167,7 +170,7 @@ func takes(n catalog.Node) bool {
 // are up before others.
 func (r *repairer) downFor(n catalog.Node, d time.Duration) bool {
 	since := n.Down
-	if r.began.After(since) {
+	if r.began.After(since) && r.began.Sub(r.now) <= clockSlack {
 		since = r.began
 	}
 	return gone(n) && !n.Down.IsZero() && r.now.Sub(since) >= d

@@ -83,6 +83,10 @@ func TestPlanRepair(t *testing.T) {
 			down(st, 3, time.Hour)
 			st.Processes = map[atoll.UUID]catalog.Process{{1}: {Started: noon.Add(-5 * time.Minute)}, {2}: {Started: noon}}
 		}, "1 3>5 lost"},
+		{"also when the clock was ahead at the start", func(st *catalog.State) {
+			down(st, 3, time.Hour)
+			st.Processes = map[atoll.UUID]catalog.Process{{1}: {Started: noon.AddDate(1, 0, 0)}}
+		}, "1 3>5 lost"},
 		{"nothing is left", func(st *catalog.State) {
 			down(st, 1, time.Hour)
 			down(st, 2, time.Hour)

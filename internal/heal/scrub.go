@@ -91,7 +91,7 @@ func (s *scrubber) ready() bool {
 	s.h.mu.Lock()
 	repairing := s.h.mu.workers[s.id] != nil
 	s.h.mu.Unlock()
-	return !repairing && (!s.mark.Begun.IsZero() || time.Since(s.mark.Whole) >= s.h.opts.ScrubEvery)
+	return !repairing && (!s.mark.Begun.IsZero() || time.Since(s.mark.Whole).Abs() >= s.h.opts.ScrubEvery)
 }
 
 // page verifies the next segments; false if there are none, or it could not list

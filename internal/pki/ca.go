@@ -170,7 +170,7 @@ func (ca *CA) sign(g Grant, pub *ecdsa.PublicKey, now time.Time) ([]byte, error)
 		SerialNumber: serial(),
 		Subject:      pkix.Name{CommonName: g.Member, Organization: []string{"Atoll"}, OrganizationalUnit: g.Roles},
 		URIs:         []*url.URL{memberURI(ca.cluster, g.Member)},
-		NotBefore:    now.Add(-clockSkew),
+		NotBefore:    ca.cert.NotBefore, // not now: the clock may be ahead, and be set right later
 		NotAfter:     end,
 		KeyUsage:     x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},

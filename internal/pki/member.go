@@ -60,11 +60,8 @@ func (m *Member) Roles() []string { return m.leaf.Subject.OrganizationalUnit }
 // Expires returns the end of the certificate's life.
 func (m *Member) Expires() time.Time { return m.leaf.NotAfter }
 
-// Renew returns when the certificate should be renewed: at two thirds of its
-// life.
-func (m *Member) Renew() time.Time {
-	return m.leaf.NotBefore.Add(m.leaf.NotAfter.Sub(m.leaf.NotBefore) * 2 / 3)
-}
+// Renew returns when the certificate should be renewed: when a third of MemberLife is left.
+func (m *Member) Renew() time.Time { return m.leaf.NotAfter.Add(-MemberLife / 3) }
 
 // Request asks for another certificate for the member's key. Accept makes the
 // renewed member of the answer.

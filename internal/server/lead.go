@@ -25,6 +25,7 @@ func (s *Server) lead(ctx context.Context, b *backend) {
 	t := time.NewTicker(leadEvery)
 	defer t.Stop()
 	var room scarcity
+	var rewound time.Time
 	compare := &comparer{b: b}
 	for {
 		select {
@@ -54,6 +55,9 @@ func (s *Server) lead(ctx context.Context, b *backend) {
 		}
 		if err := b.expireTrash(pass, time.Now(), &room); err != nil && ctx.Err() == nil {
 			s.log.Warn("trash not emptied", "err", err)
+		}
+		if time.Since(rewound) > rewindEvery && b.rewindSchedules(pass, time.Now()) == nil { // else in the next pass
+			rewound = time.Now()
 		}
 		if err := b.runSchedules(pass, time.Now()); err != nil && ctx.Err() == nil {
 			s.log.Warn("scheduled versions not made; tried again in a minute", "err", err)

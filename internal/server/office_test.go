@@ -151,7 +151,7 @@ func TestCertificatesAreRenewed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// Two thirds of its life are over when it begins, so it is renewed at once.
+		// It has little time left, so it is renewed at once.
 		cert, err := first.home.authority().IssueRequest(req.PEM(), pki.Grant{Member: m.ID(), Roles: m.Roles(), Life: time.Minute}, time.Now())
 		if err != nil {
 			t.Fatal(err)

@@ -182,6 +182,28 @@ func (b *backend) runSchedules(ctx context.Context, now time.Time) error {
 	return errors.Join(errs...)
 }
 
+// rewindEvery is how often schedules are looked at for times that have not come yet.
+const rewindEvery = 10 * time.Minute
+
+// rewindSchedules takes back what a clock that was ahead has noted. Else there would be no
+// version until that time has really come.
+func (b *backend) rewindSchedules(ctx context.Context, now time.Time) error {
+	all, err := b.s.cat.Schedules(ctx)
+	for _, s := range all {
+		back := map[string]time.Time{}
+		for name, last := range s.Last {
+			if last.Sub(now) > rewindEvery {
+				back[name] = now
+			}
+		}
+		if len(back) > 0 || s.NotBefore.Sub(now) > rewindEvery {
+			_, failed := b.s.cat.NoteSchedule(ctx, s, back, time.Time{})
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
+}
+
 // runSchedule does what one schedule wants. What was due is noted before it is
 // done, so that a volume that cannot be reached is not tried every moment; it is
 // tried again in the next period, or after retrySchedule.

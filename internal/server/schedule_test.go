@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -88,6 +89,10 @@ func TestSchedule(t *testing.T) {
 	if by := count()[0].Properties[propMadeBy]; by != "hourly,daily" {
 		t.Errorf("made by %s", by)
 	}
+	eventually(t, "it is noted", func() bool {
+		all, err := s.cat.Schedules(ctx)
+		return err == nil && len(all[0].Last) > 0
+	})
 	day := time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, 1)
 	for hour := range 30 {
 		for range 2 { // the second time nothing is due
@@ -105,6 +110,14 @@ func TestSchedule(t *testing.T) {
 	}
 	if l, err := b.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "disk1"}); err != nil || l.Versions[0].Number != mine.Number {
 		t.Errorf("the user's version went: %v %v", l, err)
+	}
+	// The clock is set back by a day, and an hour later it goes on.
+	newest := count()[4].Number
+	if err := errors.Join(b.rewindSchedules(ctx, day.Add(time.Hour)), b.runSchedules(ctx, day.Add(2*time.Hour))); err != nil {
+		t.Fatal(err)
+	}
+	if n := count()[4].Number; n != newest+1 {
+		t.Errorf("after version %d and a clock that was set back the newest is %d", newest, n)
 	}
 	if _, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "disk1", Now: true}); err != nil {
 		t.Fatal(err)

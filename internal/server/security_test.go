@@ -91,6 +91,7 @@ func TestStrangers(t *testing.T) {
 		{"expired", member(own, time.Now().Add(-2*pki.MemberLife), "node").ClientTLS(""), false},
 		{"no server's role", member(own, time.Now(), "printer").ClientTLS(""), false},
 		{"a user", bob, false},
+		{"renewed while a clock was ahead", member(own, time.Now().Add(pki.MemberLife), "node").ClientTLS(""), true},
 		{"a server", member(own, time.Now(), "node").ClientTLS(""), true},
 	} {
 		for _, proto := range []string{protoWire, protoEtcd, protoFiles} {
