@@ -52,7 +52,7 @@ func (c *Cluster) join(ctx context.Context, name string, controller bool) error 
 	}
 	s := &Server{Host: h, Controller: controller, dir: c.World.path(name)}
 	s.Disk = filepath.Join(s.dir, "disk")
-	if err := os.MkdirAll(s.dir, 0o700); err != nil {
+	if err := errors.Join(os.MkdirAll(s.dir, 0o700), s.SetClock(0)); err != nil {
 		return fmt.Errorf("make server %s: %w", name, err)
 	}
 	if !c.World.onDisk {

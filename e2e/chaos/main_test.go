@@ -54,7 +54,13 @@ func enter() (int, error) {
 	}
 	defer os.RemoveAll(dir)
 	program := filepath.Join(dir, "atoll")
-	build := exec.Command("go", "build", "-o", program, "../../cmd/atoll")
+	overlay := ""
+	if os.Getenv("CHAOS_TIME") != "" { // it takes minutes to build, so only the long run moves clocks
+		if overlay, err = ClockOverlay(dir); err != nil {
+			return 0, err
+		}
+	}
+	build := exec.Command("go", "build", "-overlay="+overlay, "-o", program, "../../cmd/atoll")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		return 0, fmt.Errorf("build the program: %v\n%s", err, out)

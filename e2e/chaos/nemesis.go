@@ -69,6 +69,7 @@ var faults = map[string]func(n *Nemesis, ctx context.Context) (what string, mend
 	"fill a disk":         (*Nemesis).fill,
 	"slow disk":           (*Nemesis).slow,
 	"failing disk":        (*Nemesis).failing,
+	"move clocks":         (*Nemesis).moveClocks,
 	"restart a server":    (*Nemesis).restart,
 }
 

@@ -92,7 +92,7 @@ func (s *Server) spawn(env ...string) (<-chan struct{}, error) {
 		return nil, errors.New("it runs already")
 	}
 	cmd := exec.Command(s.w.Program, append(append([]string{}, s.args...), s.joining...)...)
-	cmd.Env, cmd.Stdout, cmd.Stderr, cmd.Dir = s.environ(env...), s.log, s.log, s.dir
+	cmd.Env, cmd.Stdout, cmd.Stderr, cmd.Dir = s.environ(append(env, clockEnv+"="+s.clockFile())...), s.log, s.log, s.dir
 	if err := s.within(cmd.Start); err != nil {
 		return nil, err
 	}
