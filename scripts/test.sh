@@ -3,6 +3,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 go=${GO:-go}
+# Clients in tests must not find a cluster of whoever runs them.
+unset ATOLL_SERVER ATOLL_RUNTIME_DIR ATOLL_TOKEN ATOLL_TOKEN_FILE ATOLL_USER ATOLL_PASSWORD ATOLL_PASSWORD_FILE ATOLL_CA_FILE
 # The tests write a few GiB, and storage nodes refuse new data on a disk that is
 # nearly full. Sockets want short paths.
 for dir in "${TMPDIR:-/tmp}" /tmp /var/tmp /dev/shm; do
