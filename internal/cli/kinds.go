@@ -41,7 +41,9 @@ func (a *App) dbCommand() *cobra.Command {
 		}
 	})
 	create.Flags().BoolVar(&split, "split", false, "each type has keys of its own, as MiMei's clients expect; else one key has one type, as in Redis")
-	return a.kindCommand(kindDB, create)
+	cmd := a.kindCommand(kindDB, create)
+	cmd.AddCommand(a.dbDiff())
+	return cmd
 }
 
 // kindCommand groups the commands for media of a kind. The more special ones come

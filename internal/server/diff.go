@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/medium/db"
 )
 
 // Diff implements api.Versions.
@@ -27,7 +30,11 @@ func (b *backend) Diff(ctx context.Context, r *atollv1.DiffRequest, send func(*a
 			return err
 		}
 	}
-	rec, err := b.s.volumes.find(ctx, name)
+	find := b.s.volumes.find
+	if r.Keys {
+		find = b.s.volumes.findAny
+	}
+	rec, err := find(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -36,10 +43,41 @@ func (b *backend) Diff(ctx context.Context, r *atollv1.DiffRequest, send func(*a
 	} else if c != nil {
 		return relayDiff(ctx, c.Client, r, send)
 	}
-	return b.use(ctx, rec, func(o *openVolume) error {
-		defer b.s.metrics.timed("diff")()
-		return diff(ctx, o, from, to, r, send)
+	defer b.s.metrics.timed("diff")()
+	if r.Keys {
+		return b.diffKeys(ctx, name, r, send)
+	}
+	return b.use(ctx, rec, func(o *openVolume) error { return diff(ctx, o, from, to, r, send) })
+}
+
+// diffKeys sends which keys differ between two states of a database.
+func (b *backend) diffKeys(ctx context.Context, name string, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
+	if r.From == "" {
+		return fmt.Errorf("difference of database %q: want a version to compare with: %w", name, atoll.ErrInvalid)
+	}
+	var states [2]*db.DB
+	for i, spec := range []string{name + "@" + r.From, strings.TrimSuffix(r.Name, "@cur")} {
+		s, err := b.s.volumes.visit(ctx, catalog.KindDB, spec)
+		if err != nil {
+			return err
+		}
+		defer s.leave()
+		states[i] = s.tenant.(*db.DB)
+	}
+	batch, size := &atollv1.DiffResponse{}, 0
+	var bad error
+	err := db.Diff(ctx, states[0], states[1], func(c db.Change) bool {
+		batch.Keys = append(batch.Keys, &atollv1.KeyChange{Key: c.Name, Was: c.Old.String(), Is: c.New.String()})
+		if size += len(c.Name); len(batch.Keys) == diffBatch || size >= diffBytes {
+			bad = send(batch)
+			batch, size = &atollv1.DiffResponse{}, 0
+		}
+		return bad == nil
 	})
+	if err := errors.Join(err, bad); err != nil {
+		return err
+	}
+	return send(batch)
 }
 
 // relayDiff passes on the answers of the owner.
@@ -57,9 +95,11 @@ func relayDiff(ctx context.Context, c *api.Client, r *atollv1.DiffRequest, send 
 	return errors.Join(err, in.Close())
 }
 
-// Answers of a difference are sent when they have so many extents, or are so old.
+// Answers of a difference are sent when they have so many extents or keys, so many bytes of
+// keys, or are so old.
 const (
 	diffBatch = 4096
+	diffBytes = 256 << 10
 	diffAge   = time.Second
 )
 

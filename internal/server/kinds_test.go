@@ -162,3 +162,57 @@ func TestStayWithoutTenant(t *testing.T) {
 		}
 	}
 }
+
+// More keys than one answer holds are all told, in both directions.
+func TestDatabaseDiff(t *testing.T) {
+	t.Parallel()
+	s := start(t, testConfig(t, testDir(t)), Options{})
+	defer mustStop(t, s)
+	b, ctx := &backend{s}, t.Context()
+	create(t, s, "disk1", "")
+	if _, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "todo", Kind: "db"}); err != nil {
+		t.Fatal(err)
+	}
+	backup(t, client(t, s), "empty", "todo", "disk1")
+	stay, err := s.volumes.visit(ctx, catalog.KindDB, "todo")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stay.leave()
+	const n = diffBatch + 1
+	err = stay.tenant.(*db.DB).Update(ctx, func(tx *db.Tx) error {
+		for i := range n {
+			tx.Set(fmt.Append(nil, i), db.Raw(nil), false)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	backup(t, client(t, s), "full", "todo")
+	for _, c := range []struct {
+		from, to, change string
+		n                int
+		err              error
+	}{
+		{"empty", "todo", "none string", n, nil},
+		{"full", "todo@empty", "string none", n, nil},
+		{"full", "todo@cur", "", 0, nil},
+		{"", "todo", "", 0, atoll.ErrInvalid},
+		{"nope", "todo", "", 0, atoll.ErrNotExist},
+		{"empty", "disk1", "", 0, atoll.ErrInvalid},
+	} {
+		told := 0
+		err := b.Diff(ctx, &atollv1.DiffRequest{Name: c.to, From: c.from, Keys: true}, func(r *atollv1.DiffResponse) error {
+			for _, k := range r.Keys {
+				if told++; k.Was+" "+k.Is != c.change {
+					return fmt.Errorf("told %v", k)
+				}
+			}
+			return nil
+		})
+		if told != c.n || !errors.Is(err, c.err) {
+			t.Errorf("%+v: %d keys, %v", c, told, err)
+		}
+	}
+}

@@ -5838,6 +5838,7 @@ type DiffRequest struct {
 	From          string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"` // version; empty = the beginning
 	Offset        int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
 	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"` // 0 = to the end
+	Keys          bool                   `protobuf:"varint,5,opt,name=keys,proto3" json:"keys,omitempty"`     // it is a database; from is needed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5900,10 +5901,18 @@ func (x *DiffRequest) GetLength() int64 {
 	return 0
 }
 
+func (x *DiffRequest) GetKeys() bool {
+	if x != nil {
+		return x.Keys
+	}
+	return false
+}
+
 type DiffResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Extents       []*Extent              `protobuf:"bytes,1,rep,name=extents,proto3" json:"extents,omitempty"`
-	SizeBytes     int64                  `protobuf:"varint,2,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	SizeBytes     int64                  `protobuf:"varint,2,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // of the end point, in the first message
+	Keys          []*KeyChange           `protobuf:"bytes,3,rep,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5952,6 +5961,73 @@ func (x *DiffResponse) GetSizeBytes() int64 {
 	return 0
 }
 
+func (x *DiffResponse) GetKeys() []*KeyChange {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+type KeyChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Was           string                 `protobuf:"bytes,2,opt,name=was,proto3" json:"was,omitempty"`
+	Is            string                 `protobuf:"bytes,3,opt,name=is,proto3" json:"is,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyChange) Reset() {
+	*x = KeyChange{}
+	mi := &file_atoll_proto_msgTypes[89]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyChange) ProtoMessage() {}
+
+func (x *KeyChange) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[89]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
+func (*KeyChange) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{89}
+}
+
+func (x *KeyChange) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *KeyChange) GetWas() string {
+	if x != nil {
+		return x.Was
+	}
+	return ""
+}
+
+func (x *KeyChange) GetIs() string {
+	if x != nil {
+		return x.Is
+	}
+	return ""
+}
+
 type Extent struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Offset        int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
@@ -5963,7 +6039,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5975,7 +6051,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5988,7 +6064,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{89}
+	return file_atoll_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -6022,7 +6098,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6034,7 +6110,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6047,7 +6123,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{90}
+	return file_atoll_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -6073,7 +6149,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6085,7 +6161,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6098,7 +6174,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{91}
+	return file_atoll_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -6120,7 +6196,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6132,7 +6208,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6145,7 +6221,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{92}
+	return file_atoll_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -6187,7 +6263,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6199,7 +6275,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6212,7 +6288,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{93}
+	return file_atoll_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -6250,7 +6326,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6262,7 +6338,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6275,7 +6351,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{94}
+	return file_atoll_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -6330,7 +6406,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6342,7 +6418,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6355,7 +6431,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{95}
+	return file_atoll_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -6380,7 +6456,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6392,7 +6468,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6405,7 +6481,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{96}
+	return file_atoll_proto_rawDescGZIP(), []int{97}
 }
 
 type KeepImportRequest struct {
@@ -6418,7 +6494,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6430,7 +6506,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6443,7 +6519,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{97}
+	return file_atoll_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -6468,7 +6544,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6480,7 +6556,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6493,7 +6569,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{98}
+	return file_atoll_proto_rawDescGZIP(), []int{99}
 }
 
 type Entry struct {
@@ -6514,7 +6590,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6526,7 +6602,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6539,7 +6615,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{99}
+	return file_atoll_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Entry) GetPath() string {
@@ -6623,7 +6699,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6635,7 +6711,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6648,7 +6724,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{100}
+	return file_atoll_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -6681,7 +6757,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6693,7 +6769,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6706,7 +6782,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{101}
+	return file_atoll_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -6724,7 +6800,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6736,7 +6812,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6749,7 +6825,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{102}
+	return file_atoll_proto_rawDescGZIP(), []int{103}
 }
 
 type ListDirectoryRequest struct {
@@ -6763,7 +6839,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6775,7 +6851,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6788,7 +6864,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{103}
+	return file_atoll_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -6822,7 +6898,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6834,7 +6910,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6847,7 +6923,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -6874,7 +6950,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6886,7 +6962,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6899,7 +6975,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -6928,7 +7004,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6940,7 +7016,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6953,7 +7029,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -6994,7 +7070,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7006,7 +7082,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7019,7 +7095,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -7046,7 +7122,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7058,7 +7134,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7071,7 +7147,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -7103,7 +7179,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7115,7 +7191,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7128,7 +7204,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -7184,7 +7260,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7196,7 +7272,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7209,7 +7285,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -7244,7 +7320,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7256,7 +7332,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7269,7 +7345,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -7303,7 +7379,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7315,7 +7391,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7328,7 +7404,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -7355,7 +7431,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7367,7 +7443,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7380,7 +7456,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -7416,7 +7492,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7428,7 +7504,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7441,7 +7517,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -7532,7 +7608,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7544,7 +7620,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7557,7 +7633,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -7591,7 +7667,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7603,7 +7679,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7616,7 +7692,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -7643,7 +7719,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7655,7 +7731,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7668,7 +7744,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -7697,7 +7773,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7709,7 +7785,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7722,7 +7798,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -7764,7 +7840,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7776,7 +7852,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7789,7 +7865,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -7823,7 +7899,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7835,7 +7911,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7848,7 +7924,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -7880,7 +7956,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7892,7 +7968,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7905,7 +7981,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *User) GetName() string {
@@ -7969,7 +8045,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7981,7 +8057,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7994,7 +8070,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -8033,7 +8109,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8045,7 +8121,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8058,7 +8134,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 type ListUsersResponse struct {
@@ -8070,7 +8146,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8082,7 +8158,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8095,7 +8171,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -8117,7 +8193,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8129,7 +8205,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8142,7 +8218,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -8183,7 +8259,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8195,7 +8271,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8208,7 +8284,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -8235,7 +8311,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8247,7 +8323,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8260,7 +8336,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -8289,7 +8365,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8301,7 +8377,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8314,7 +8390,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -8354,7 +8430,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8366,7 +8442,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8379,7 +8455,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -8397,7 +8473,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8409,7 +8485,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8422,7 +8498,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 type Task struct {
@@ -8444,7 +8520,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8456,7 +8532,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8469,7 +8545,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *Task) GetId() string {
@@ -8558,7 +8634,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8570,7 +8646,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8583,7 +8659,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -8602,7 +8678,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8614,7 +8690,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8627,7 +8703,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -8646,7 +8722,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8658,7 +8734,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8671,7 +8747,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -8690,7 +8766,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8702,7 +8778,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8715,7 +8791,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -8741,7 +8817,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8753,7 +8829,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8766,7 +8842,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *MountRequest) GetName() string {
@@ -8824,7 +8900,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8836,7 +8912,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8849,7 +8925,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *MountInfo) GetName() string {
@@ -8897,7 +8973,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8909,7 +8985,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8922,7 +8998,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -8947,7 +9023,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8959,7 +9035,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8972,7 +9048,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 type ListMountsRequest struct {
@@ -8983,7 +9059,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8995,7 +9071,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9008,7 +9084,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 type ListMountsResponse struct {
@@ -9020,7 +9096,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9032,7 +9108,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9045,7 +9121,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -9066,7 +9142,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9078,7 +9154,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9091,7 +9167,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -9124,7 +9200,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9136,7 +9212,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9149,7 +9225,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -9167,7 +9243,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9179,7 +9255,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9192,7 +9268,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 type AddNodeResponse struct {
@@ -9205,7 +9281,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9217,7 +9293,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9230,7 +9306,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -9761,16 +9837,22 @@ const file_atoll_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06parent\x18\x04 \x01(\tR\x06parent\x12\x18\n" +
-	"\atrashed\x18\x05 \x01(\bR\atrashed\"e\n" +
+	"\atrashed\x18\x05 \x01(\bR\atrashed\"y\n" +
 	"\vDiffRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\x16\n" +
-	"\x06length\x18\x04 \x01(\x03R\x06length\"Y\n" +
+	"\x06length\x18\x04 \x01(\x03R\x06length\x12\x12\n" +
+	"\x04keys\x18\x05 \x01(\bR\x04keys\"\x82\x01\n" +
 	"\fDiffResponse\x12*\n" +
 	"\aextents\x18\x01 \x03(\v2\x10.atoll.v1.ExtentR\aextents\x12\x1d\n" +
 	"\n" +
-	"size_bytes\x18\x02 \x01(\x03R\tsizeBytes\"L\n" +
+	"size_bytes\x18\x02 \x01(\x03R\tsizeBytes\x12'\n" +
+	"\x04keys\x18\x03 \x03(\v2\x13.atoll.v1.KeyChangeR\x04keys\"?\n" +
+	"\tKeyChange\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x10\n" +
+	"\x03was\x18\x02 \x01(\tR\x03was\x12\x0e\n" +
+	"\x02is\x18\x03 \x01(\tR\x02is\"L\n" +
 	"\x06Extent\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\x12\x12\n" +
@@ -10126,7 +10208,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 154)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 155)
 var file_atoll_proto_goTypes = []any{
 	(*ErrorDetail)(nil),              // 0: atoll.v1.ErrorDetail
 	(*GetStatusRequest)(nil),         // 1: atoll.v1.GetStatusRequest
@@ -10217,312 +10299,314 @@ var file_atoll_proto_goTypes = []any{
 	(*Child)(nil),                    // 86: atoll.v1.Child
 	(*DiffRequest)(nil),              // 87: atoll.v1.DiffRequest
 	(*DiffResponse)(nil),             // 88: atoll.v1.DiffResponse
-	(*Extent)(nil),                   // 89: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),       // 90: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),      // 91: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),       // 92: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),      // 93: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),      // 94: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),       // 95: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),      // 96: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),        // 97: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),       // 98: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                    // 99: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),     // 100: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),   // 101: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),  // 102: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),     // 103: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),    // 104: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),          // 105: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),            // 106: atoll.v1.RenameRequest
-	(*ChangeOwnerRequest)(nil),       // 107: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),     // 108: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                   // 109: atoll.v1.Limits
-	(*Limit)(nil),                    // 110: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),          // 111: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                    // 112: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),         // 113: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),               // 114: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),       // 115: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),         // 116: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),        // 117: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),      // 118: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),        // 119: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),       // 120: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                     // 121: atoll.v1.User
-	(*CreateUserRequest)(nil),        // 122: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),         // 123: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),        // 124: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),        // 125: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),      // 126: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),       // 127: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),      // 128: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),        // 129: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),       // 130: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                     // 131: atoll.v1.Task
-	(*ListTasksRequest)(nil),         // 132: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),        // 133: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),           // 134: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),        // 135: atoll.v1.CancelTaskRequest
-	(*MountRequest)(nil),             // 136: atoll.v1.MountRequest
-	(*MountInfo)(nil),                // 137: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),           // 138: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),          // 139: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),        // 140: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),       // 141: atoll.v1.ListMountsResponse
-	(*InjectRequest)(nil),            // 142: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),           // 143: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),           // 144: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),          // 145: atoll.v1.AddNodeResponse
-	nil,                              // 146: atoll.v1.Volume.PropertiesEntry
-	nil,                              // 147: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                              // 148: atoll.v1.Version.PropertiesEntry
-	nil,                              // 149: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                              // 150: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                              // 151: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                              // 152: atoll.v1.Entry.PropertiesEntry
-	nil,                              // 153: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),    // 154: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 155: google.protobuf.Duration
+	(*KeyChange)(nil),                // 89: atoll.v1.KeyChange
+	(*Extent)(nil),                   // 90: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),       // 91: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),      // 92: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),       // 93: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),      // 94: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),      // 95: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),       // 96: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),      // 97: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),        // 98: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),       // 99: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                    // 100: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),     // 101: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),   // 102: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),  // 103: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),     // 104: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),    // 105: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),          // 106: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),            // 107: atoll.v1.RenameRequest
+	(*ChangeOwnerRequest)(nil),       // 108: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),     // 109: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                   // 110: atoll.v1.Limits
+	(*Limit)(nil),                    // 111: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),          // 112: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                    // 113: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),         // 114: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),               // 115: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),       // 116: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),         // 117: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),        // 118: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),      // 119: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),        // 120: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),       // 121: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                     // 122: atoll.v1.User
+	(*CreateUserRequest)(nil),        // 123: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),         // 124: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),        // 125: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),        // 126: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),      // 127: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),       // 128: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),      // 129: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),        // 130: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),       // 131: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                     // 132: atoll.v1.Task
+	(*ListTasksRequest)(nil),         // 133: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),        // 134: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),           // 135: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),        // 136: atoll.v1.CancelTaskRequest
+	(*MountRequest)(nil),             // 137: atoll.v1.MountRequest
+	(*MountInfo)(nil),                // 138: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),           // 139: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),          // 140: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),        // 141: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),       // 142: atoll.v1.ListMountsResponse
+	(*InjectRequest)(nil),            // 143: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),           // 144: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),           // 145: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),          // 146: atoll.v1.AddNodeResponse
+	nil,                              // 147: atoll.v1.Volume.PropertiesEntry
+	nil,                              // 148: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                              // 149: atoll.v1.Version.PropertiesEntry
+	nil,                              // 150: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                              // 151: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                              // 152: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                              // 153: atoll.v1.Entry.PropertiesEntry
+	nil,                              // 154: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),    // 155: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 156: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	6,   // 0: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	154, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	155, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	3,   // 2: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	4,   // 3: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	5,   // 4: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
-	155, // 5: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	154, // 6: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	154, // 7: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	156, // 5: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	155, // 6: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	155, // 7: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	9,   // 8: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	155, // 9: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	154, // 10: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	156, // 9: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	155, // 10: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	14,  // 11: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
 	17,  // 12: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	155, // 13: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	154, // 14: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	156, // 13: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	155, // 14: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	24,  // 15: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	39,  // 16: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	35,  // 17: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	154, // 18: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	154, // 19: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	155, // 20: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	154, // 21: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	154, // 22: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	155, // 18: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	155, // 19: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	156, // 20: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	155, // 21: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	155, // 22: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	43,  // 23: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	154, // 24: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	154, // 25: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	154, // 26: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	154, // 27: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	154, // 28: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	155, // 24: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	155, // 25: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	155, // 26: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	155, // 27: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	155, // 28: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	52,  // 29: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	54,  // 30: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	53,  // 31: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	155, // 32: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	155, // 33: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	154, // 34: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	146, // 35: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	109, // 36: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	154, // 37: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	147, // 38: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	109, // 39: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	156, // 32: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	156, // 33: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	155, // 34: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	147, // 35: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	110, // 36: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	155, // 37: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	148, // 38: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	110, // 39: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
 	55,  // 40: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	154, // 41: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	154, // 42: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	148, // 43: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	149, // 44: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	155, // 41: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	155, // 42: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	149, // 43: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	150, // 44: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
 	68,  // 45: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
 	69,  // 46: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
 	68,  // 47: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
 	68,  // 48: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
 	68,  // 49: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	150, // 50: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	151, // 50: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
 	86,  // 51: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	89,  // 52: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	151, // 53: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	154, // 54: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	152, // 55: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	99,  // 56: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	153, // 57: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	110, // 58: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	110, // 59: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	110, // 60: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	110, // 61: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	110, // 62: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	110, // 63: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	109, // 64: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	154, // 65: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	154, // 66: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	154, // 67: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	154, // 68: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	114, // 69: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	154, // 70: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	154, // 71: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	121, // 72: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	155, // 73: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	154, // 74: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	154, // 75: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	154, // 76: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	131, // 77: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	137, // 78: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	155, // 79: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	1,   // 80: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	7,   // 81: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	10,  // 82: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	11,  // 83: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	12,  // 84: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	15,  // 85: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	18,  // 86: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	20,  // 87: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	22,  // 88: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	25,  // 89: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	26,  // 90: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	27,  // 91: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	29,  // 92: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	31,  // 93: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	33,  // 94: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	40,  // 95: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	36,  // 96: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	37,  // 97: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	41,  // 98: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	44,  // 99: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	46,  // 100: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	49,  // 101: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	50,  // 102: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	56,  // 103: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	60,  // 104: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	62,  // 105: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	63,  // 106: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	64,  // 107: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	66,  // 108: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	57,  // 109: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	58,  // 110: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	59,  // 111: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	69,  // 112: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	71,  // 113: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	73,  // 114: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	74,  // 115: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	76,  // 116: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	77,  // 117: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	79,  // 118: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	80,  // 119: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	82,  // 120: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	83,  // 121: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	84,  // 122: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	87,  // 123: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	90,  // 124: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	92,  // 125: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	94,  // 126: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	95,  // 127: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	97,  // 128: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	100, // 129: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	101, // 130: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	103, // 131: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	105, // 132: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	106, // 133: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	107, // 134: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	108, // 135: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	113, // 136: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	111, // 137: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	115, // 138: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	116, // 139: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	118, // 140: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	119, // 141: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	122, // 142: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	123, // 143: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	125, // 144: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	129, // 145: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	126, // 146: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	127, // 147: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	132, // 148: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	134, // 149: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	135, // 150: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	136, // 151: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	138, // 152: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	140, // 153: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	142, // 154: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	144, // 155: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	2,   // 156: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	8,   // 157: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	9,   // 158: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	9,   // 159: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	13,  // 160: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	16,  // 161: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	19,  // 162: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	21,  // 163: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	23,  // 164: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	23,  // 165: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	23,  // 166: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	28,  // 167: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	30,  // 168: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	32,  // 169: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	34,  // 170: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	39,  // 171: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	34,  // 172: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	38,  // 173: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	42,  // 174: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	45,  // 175: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	47,  // 176: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	48,  // 177: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	51,  // 178: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	55,  // 179: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	61,  // 180: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	55,  // 181: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	55,  // 182: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	65,  // 183: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	67,  // 184: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	55,  // 185: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	55,  // 186: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	55,  // 187: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	70,  // 188: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	72,  // 189: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	70,  // 190: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	75,  // 191: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	68,  // 192: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	78,  // 193: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	68,  // 194: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	81,  // 195: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	55,  // 196: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	131, // 197: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	85,  // 198: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	88,  // 199: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	91,  // 200: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	93,  // 201: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	68,  // 202: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	96,  // 203: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	98,  // 204: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	99,  // 205: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	102, // 206: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	104, // 207: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	99,  // 208: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	99,  // 209: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	99,  // 210: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	99,  // 211: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	109, // 212: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	112, // 213: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	114, // 214: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	117, // 215: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	99,  // 216: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	120, // 217: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	121, // 218: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	124, // 219: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	121, // 220: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	130, // 221: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	121, // 222: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	128, // 223: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	133, // 224: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	131, // 225: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	131, // 226: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	137, // 227: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	139, // 228: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	141, // 229: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	143, // 230: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	145, // 231: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	156, // [156:232] is the sub-list for method output_type
-	80,  // [80:156] is the sub-list for method input_type
-	80,  // [80:80] is the sub-list for extension type_name
-	80,  // [80:80] is the sub-list for extension extendee
-	0,   // [0:80] is the sub-list for field type_name
+	90,  // 52: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	89,  // 53: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	152, // 54: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	155, // 55: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	153, // 56: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	100, // 57: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	154, // 58: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	111, // 59: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	111, // 60: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	111, // 61: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	111, // 62: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	111, // 63: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	111, // 64: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	110, // 65: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	155, // 66: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	155, // 67: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	155, // 68: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	155, // 69: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	115, // 70: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	155, // 71: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	155, // 72: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	122, // 73: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	156, // 74: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	155, // 75: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	155, // 76: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	155, // 77: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	132, // 78: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	138, // 79: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	156, // 80: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	1,   // 81: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	7,   // 82: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	10,  // 83: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	11,  // 84: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	12,  // 85: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	15,  // 86: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	18,  // 87: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	20,  // 88: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	22,  // 89: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	25,  // 90: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	26,  // 91: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	27,  // 92: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	29,  // 93: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	31,  // 94: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	33,  // 95: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	40,  // 96: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	36,  // 97: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	37,  // 98: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	41,  // 99: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	44,  // 100: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	46,  // 101: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	49,  // 102: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	50,  // 103: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	56,  // 104: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	60,  // 105: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	62,  // 106: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	63,  // 107: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	64,  // 108: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	66,  // 109: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	57,  // 110: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	58,  // 111: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	59,  // 112: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	69,  // 113: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	71,  // 114: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	73,  // 115: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	74,  // 116: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	76,  // 117: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	77,  // 118: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	79,  // 119: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	80,  // 120: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	82,  // 121: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	83,  // 122: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	84,  // 123: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	87,  // 124: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	91,  // 125: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	93,  // 126: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	95,  // 127: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	96,  // 128: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	98,  // 129: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	101, // 130: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	102, // 131: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	104, // 132: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	106, // 133: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	107, // 134: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	108, // 135: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	109, // 136: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	114, // 137: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	112, // 138: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	116, // 139: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	117, // 140: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	119, // 141: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	120, // 142: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	123, // 143: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	124, // 144: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	126, // 145: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	130, // 146: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	127, // 147: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	128, // 148: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	133, // 149: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	135, // 150: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	136, // 151: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	137, // 152: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	139, // 153: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	141, // 154: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	143, // 155: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	145, // 156: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	2,   // 157: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	8,   // 158: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	9,   // 159: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	9,   // 160: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	13,  // 161: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	16,  // 162: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	19,  // 163: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	21,  // 164: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	23,  // 165: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	23,  // 166: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	23,  // 167: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	28,  // 168: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	30,  // 169: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	32,  // 170: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	34,  // 171: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	39,  // 172: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	34,  // 173: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	38,  // 174: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	42,  // 175: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	45,  // 176: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	47,  // 177: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	48,  // 178: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	51,  // 179: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	55,  // 180: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	61,  // 181: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	55,  // 182: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	55,  // 183: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	65,  // 184: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	67,  // 185: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	55,  // 186: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	55,  // 187: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	55,  // 188: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	70,  // 189: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	72,  // 190: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	70,  // 191: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	75,  // 192: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	68,  // 193: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	78,  // 194: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	68,  // 195: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	81,  // 196: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	55,  // 197: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	132, // 198: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	85,  // 199: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	88,  // 200: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	92,  // 201: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	94,  // 202: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	68,  // 203: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	97,  // 204: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	99,  // 205: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	100, // 206: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	103, // 207: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	105, // 208: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	100, // 209: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	100, // 210: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	100, // 211: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	100, // 212: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	110, // 213: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	113, // 214: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	115, // 215: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	118, // 216: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	100, // 217: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	121, // 218: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	122, // 219: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	125, // 220: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	122, // 221: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	131, // 222: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	122, // 223: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	129, // 224: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	134, // 225: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	132, // 226: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	132, // 227: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	138, // 228: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	140, // 229: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	142, // 230: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	144, // 231: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	146, // 232: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	157, // [157:233] is the sub-list for method output_type
+	81,  // [81:157] is the sub-list for method input_type
+	81,  // [81:81] is the sub-list for extension type_name
+	81,  // [81:81] is the sub-list for extension extendee
+	0,   // [0:81] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -10532,14 +10616,14 @@ func file_atoll_proto_init() {
 	}
 	file_atoll_proto_msgTypes[55].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[76].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[125].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[126].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   154,
+			NumMessages:   155,
 			NumExtensions: 0,
 			NumServices:   10,
 		},

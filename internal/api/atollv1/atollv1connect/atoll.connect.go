@@ -1337,7 +1337,8 @@ type VersionServiceClient interface {
 	Flatten(context.Context, *connect.Request[atollv1.FlattenRequest]) (*connect.Response[atollv1.Task], error)
 	// ListChildren lists the clones of a medium or version.
 	ListChildren(context.Context, *connect.Request[atollv1.ListChildrenRequest]) (*connect.Response[atollv1.ListChildrenResponse], error)
-	// Diff streams what differs between two states, ascending, in whole 4 KiB.
+	// Diff streams what differs between two states, ascending: of a volume in whole
+	// 4 KiB, of a database its keys.
 	Diff(context.Context, *connect.Request[atollv1.DiffRequest]) (*connect.ServerStreamForClient[atollv1.DiffResponse], error)
 	// SetSchedule lets versions be made and thinned out by the clock.
 	SetSchedule(context.Context, *connect.Request[atollv1.SetScheduleRequest]) (*connect.Response[atollv1.SetScheduleResponse], error)
@@ -1598,7 +1599,8 @@ type VersionServiceHandler interface {
 	Flatten(context.Context, *connect.Request[atollv1.FlattenRequest]) (*connect.Response[atollv1.Task], error)
 	// ListChildren lists the clones of a medium or version.
 	ListChildren(context.Context, *connect.Request[atollv1.ListChildrenRequest]) (*connect.Response[atollv1.ListChildrenResponse], error)
-	// Diff streams what differs between two states, ascending, in whole 4 KiB.
+	// Diff streams what differs between two states, ascending: of a volume in whole
+	// 4 KiB, of a database its keys.
 	Diff(context.Context, *connect.Request[atollv1.DiffRequest], *connect.ServerStream[atollv1.DiffResponse]) error
 	// SetSchedule lets versions be made and thinned out by the clock.
 	SetSchedule(context.Context, *connect.Request[atollv1.SetScheduleRequest]) (*connect.Response[atollv1.SetScheduleResponse], error)
