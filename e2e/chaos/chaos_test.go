@@ -266,6 +266,9 @@ func TestLong(t *testing.T) {
 // together says whether two faults may be at work at once: what the first does
 // must not keep the second from being done.
 func together(a, b string) bool {
-	stops := map[string]bool{"kill all": true, "restart a server": true, "flip bits": true}
+	if a == "move clocks" { // a server may not start until they are right again
+		return b == "pause a server" || b == "cut a server off" || b == "cut in two"
+	}
+	stops := map[string]bool{"move clocks": true, "kill all": true, "restart a server": true, "flip bits": true}
 	return a != b && !stops[a] && !stops[b]
 }

@@ -85,11 +85,13 @@ func (n *Nemesis) moveClocks(context.Context) (string, func(context.Context) err
 	const day = 24 * time.Hour
 	ways := []time.Duration{-400 * day, -time.Hour, -10 * time.Second, 10 * time.Second, time.Hour, 300 * day, 400 * day}
 	var what []string
+	var started *Server
 	var err error
 	for i, k := range n.rng.Perm(len(n.c.Servers))[:1+n.rng.IntN(3)] {
 		s, by := n.c.Servers[k], ways[n.rng.IntN(len(ways))]
 		what, err = append(what, fmt.Sprintf("%s by %v", s.Name, by)), errors.Join(err, s.SetClock(by))
 		if i == 0 && n.rng.IntN(2) == 0 {
+			started = s
 			s.Kill()
 			_, failed := s.spawn()
 			what[0], err = what[0]+" from its start", errors.Join(err, failed)
@@ -98,6 +100,9 @@ func (n *Nemesis) moveClocks(context.Context) (string, func(context.Context) err
 	return strings.Join(what, ", "), func(ctx context.Context) (err error) {
 		for _, s := range n.c.Servers {
 			err = errors.Join(err, s.SetClock(0))
+		}
+		if started != nil { // it may be about to give up, as no certificate was valid for it
+			started.Kill()
 		}
 		return errors.Join(err, n.startAll(ctx))
 	}, err

@@ -60,6 +60,9 @@ func (m *Member) Roles() []string { return m.leaf.Subject.OrganizationalUnit }
 // Expires returns the end of the certificate's life.
 func (m *Member) Expires() time.Time { return m.leaf.NotAfter }
 
+// Begins returns the beginning of the certificate's life.
+func (m *Member) Begins() time.Time { return m.leaf.NotBefore }
+
 // Renew returns when the certificate should be renewed: when a third of MemberLife is left.
 func (m *Member) Renew() time.Time { return m.leaf.NotAfter.Add(-MemberLife / 3) }
 

@@ -18,6 +18,13 @@ import (
 // third of its life is left: months before it ends.
 const renewLook = time.Hour
 
+// doubtClock tells why no other server will be reached, if the time of day is the reason.
+func (s *Server) doubtClock() {
+	if m, now := s.home.identity.Member(), time.Now(); now.Before(m.Begins()) || now.After(m.Expires()) {
+		s.log.Error("this server's certificate is not valid now; set the clock, or if that is right join again", "begins", m.Begins(), "ends", m.Expires())
+	}
+}
+
 // keepIdentity renews this server's certificate while it runs, and does its part when the
 // cluster's authority is replaced. Connections that are open go on; new ones, also those
 // of the embedded etcd, which reads the same files, show the new certificate.

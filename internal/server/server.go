@@ -240,6 +240,7 @@ func (s *Server) openHome(ctx, _ context.Context) error {
 	}
 	s.home = h
 	s.onStop(h.close)
+	s.doubtClock()
 	return nil
 }
 
