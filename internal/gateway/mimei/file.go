@@ -72,13 +72,31 @@ func (f *file) open(v *Visit) (tree, uint64, error) {
 	if f.path == "" {
 		return t, 0, fail(mimei.ErrSession, "the temporary file is lost: its server had to open its medium anew")
 	}
-	a, err := t.find(f.path)
-	if err != nil {
-		return t, 0, err
+	ino, err := t.holdAt(f.path)
+	if err == nil {
+		f.visit, f.ino = v, ino
 	}
-	t.Hold(a.Ino)
-	f.visit, f.ino = v, a.Ino
-	return t, a.Ino, nil
+	return t, ino, err
+}
+
+// holdTries is how often holdAt looks for a file that is replaced all the time.
+const holdTries = 100
+
+// holdAt holds the inode at a path. A hold counts only if that still had a name afterwards.
+func (t tree) holdAt(path string) (uint64, error) {
+	for range holdTries {
+		a, err := t.find(path)
+		if err != nil {
+			return 0, err
+		}
+		t.Hold(a.Ino)
+		now, err := t.Attr(a.Ino)
+		if err == nil && now.Nlink > 0 {
+			return a.Ino, nil
+		}
+		t.Forget(a.Ino, 1)
+	}
+	return 0, fail(mimei.ErrUnavailable, "%s is replaced faster than it can be opened", path)
 }
 
 // follow goes over to the inode by which MFSetObject has replaced the handle's. One
@@ -101,13 +119,11 @@ func (f *file) follow(t tree) error {
 			return fail(mimei.ErrIntegrity, "attribute %s is %q", attrNext, next)
 		}
 		t.Hold(ino)
-		if _, err := t.Attr(ino); err != nil { // replaced itself, and nobody held it
+		if a, err = t.Attr(ino); err != nil || a.Nlink == 0 { // replaced itself, and maybe half gone
 			t.Forget(ino, 1)
-			if a, err = t.find(f.path); err != nil {
+			if ino, err = t.holdAt(f.path); err != nil {
 				return err
 			}
-			ino = a.Ino
-			t.Hold(ino)
 		}
 		t.Forget(f.ino, 1)
 		f.ino, f.typed = ino, true
