@@ -453,3 +453,14 @@ func TestTightIsTold(t *testing.T) {
 		t.Errorf("nearly full: %v", h)
 	}
 }
+
+// A node that is down since a time that has not come yet is noted anew.
+func TestDownInTheFuture(t *testing.T) {
+	for ahead, want := range map[time.Duration]int{clockSlack: 0, time.Hour: 1} {
+		st := &catalog.State{Nodes: map[atoll.NodeID]catalog.Node{1: {ID: 1, State: catalog.NodeActive}}}
+		down(st, 1, -ahead)
+		if p := planRepair(st, noon, time.Minute); len(p.Down) != want {
+			t.Errorf("%v ahead: %d nodes to note, want %d", ahead, len(p.Down), want)
+		}
+	}
+}

@@ -148,3 +148,13 @@ func TestDiffReadsWhatChanged(t *testing.T) {
 		t.Errorf("%d reads for three changes, %d for all keys", few, all)
 	}
 }
+
+// Compactions leave pieces of a deleted range, which hide keys of tables that both have.
+func TestDiffRestOfRange(t *testing.T) {
+	const n = 5000
+	w := filled(t, n)
+	old := w.fork(true)
+	check(t, w.DeleteRange(numbered(10), numbered(11), nil), w.Flush())
+	delete(w.model, string(numbered(10)))
+	w.compare(old, n)
+}
