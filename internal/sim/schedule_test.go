@@ -134,12 +134,19 @@ func align(x uint64) {
 	c.seed, c.i, c.n, c.c = [4]uint64(c.buf[28:]), 0, 28, 12
 }
 
-// undisturbed keeps the collector away until what it returns is called.
+// oneRun is held during a run. The collector does not start on a thread whose
+// goroutines keep their turn: a second run would wait for it for ever.
+var oneRun sync.Mutex
+
+// undisturbed keeps the collector and other runs away until what it returns is
+// called.
 func undisturbed() func() {
+	oneRun.Lock()
 	runtime.GC()
 	percent := debug.SetGCPercent(-1)
 	return func() {
 		letGo()
 		debug.SetGCPercent(percent)
+		oneRun.Unlock()
 	}
 }

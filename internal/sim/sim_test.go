@@ -73,7 +73,6 @@ func TestWire(t *testing.T) {
 	for f := range families {
 		for seed := range uint64(3) {
 			t.Run(fmt.Sprintf("%s/%d", familyNames[f], seed), func(t *testing.T) {
-				t.Parallel()
 				cfg := newConfig(seed, f)
 				cfg.wire = true
 				if r := run(t, cfg); r.err != nil {
