@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	stdlog "log"
 	"log/slog"
 	"os"
 	"strings"
@@ -50,6 +51,9 @@ server's settings come from, "atoll server --show-config" those it would get.`,
 			if err != nil {
 				return err
 			}
+			// What libraries print by themselves would break a log in JSON.
+			stdlog.SetFlags(0)
+			stdlog.SetOutput(slog.NewLogLogger(log.Handler(), slog.LevelInfo).Writer())
 			srv, err := server.Start(cmd.Context(), cfg, server.Options{Log: log, Version: buildVersion(), Faults: os.Getenv(faultsEnv) != ""})
 			if err != nil {
 				return err
