@@ -32,6 +32,11 @@ func (v *Volume) Read(ctx context.Context, p []byte, off int64) error {
 	if err := v.check("read", off, n, false); err != nil || n == 0 {
 		return err
 	}
+	pages := span(off, n)
+	if pages.long() {
+		v.ahead.long.Add(1)
+		defer v.ahead.long.Add(-1)
+	}
 	begun := time.Now()
 	for again := true; again; {
 		era := v.era.Load()
@@ -49,7 +54,7 @@ func (v *Volume) Read(ctx context.Context, p []byte, off int64) error {
 	v.stats.reads.Add(1)
 	v.stats.readBytes.Add(n)
 	v.opts.Background.Note(qos.OfRead, len(p), time.Since(begun))
-	v.readOn(span(off, n))
+	v.readOn(pages)
 	return v.serving(ctx, "read")
 }
 
@@ -106,6 +111,9 @@ func (v *Volume) readPages(ctx context.Context, p pageNo, dst []byte) error {
 		if v.wb.copyTo(p, dst[:n*atoll.BlockSize], &done) < n {
 			if err := v.pages.lookup(ctx, p, locs[:n]); err != nil {
 				return err
+			}
+			if n >= stretchRun {
+				v.ahead.copyTo(ctx, p, dst, locs[:n], &done)
 			}
 			if err := v.fill(ctx, p, dst[:n*atoll.BlockSize], locs[:n], &done); err != nil {
 				return err

@@ -3,6 +3,8 @@ package volume
 import (
 	"context"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
@@ -13,17 +15,20 @@ const (
 	aheadMin     = 32  // pages of the first window
 	aheadMax     = 512 // pages of the largest window
 	aheadBusy    = 4   // windows being read at once
-	aheadBig     = 64  // a reader with requests of so many pages needs no help
+	aheadBig     = 64  // pages of a long read, see stretch.go
 	aheadPiece   = 256 // pages read at once
 )
 
-// readAhead follows sequential readers and says what they will want next. The
-// rule is next, which is pure.
+// readAhead follows sequential readers and says what they will want next.
 type readAhead struct {
-	mu      sync.Mutex
-	streams [aheadStreams]aheadStream
-	clock   uint64
-	busy    int
+	long atomic.Int32 // long reads under way
+
+	mu        sync.Mutex // guards the fields below
+	streams   [aheadStreams]aheadStream
+	clock     uint64
+	busy      int
+	deep      int // long reads to come that are taken to have company
+	stretches []*stretch
 }
 
 // aheadStream is one reader: it was last at next, pages up to upTo were asked
@@ -33,30 +38,31 @@ type aheadStream struct {
 	window     pageNo
 	hits       int
 	used       uint64
+	last       time.Time // of its last long read
 }
 
-// next notes a read and returns the pages to read ahead, none if empty.
-func (a *readAhead) next(r pageRange, end pageNo) pageRange {
+// follow notes a read and returns its stream.
+func (a *readAhead) follow(r pageRange) *aheadStream {
 	a.clock++
 	oldest := &a.streams[0]
 	for i := range a.streams {
 		s := &a.streams[i]
 		if s.used > 0 && s.next == r.from {
-			return s.advance(r, end, a.clock)
+			s.next, s.upTo, s.used = r.to, max(s.upTo, r.to), a.clock
+			s.hits++
+			return s
 		}
 		if s.used < oldest.used {
 			oldest = s
 		}
 	}
 	*oldest = aheadStream{next: r.to, upTo: r.to, window: aheadMin, used: a.clock}
-	return pageRange{}
+	return oldest
 }
 
-func (s *aheadStream) advance(r pageRange, end pageNo, clock uint64) pageRange {
-	s.next, s.used = r.to, clock
-	s.hits++
-	s.upTo = max(s.upTo, r.to)
-	if s.hits < 2 || r.to-r.from >= aheadBig || s.upTo > r.to+s.window/2 {
+// advance returns the pages to read ahead of a short read, none if empty.
+func (s *aheadStream) advance(end pageNo) pageRange {
+	if s.hits < 2 || s.upTo > s.next+s.window/2 {
 		return pageRange{}
 	}
 	from, to := s.upTo, min(s.upTo+s.window, end)
@@ -75,9 +81,23 @@ func (v *Volume) readOn(r pageRange) {
 	}
 	a := &v.ahead
 	a.mu.Lock()
-	next := a.next(r, pageNo(v.size.Load()/atoll.BlockSize))
-	start := next.from < next.to && a.busy < aheadBusy && !v.closed.Load()
-	if start {
+	defer a.mu.Unlock()
+	if v.closed.Load() {
+		return
+	}
+	s, end := a.follow(r), pageNo(v.size.Load()/atoll.BlockSize)
+	if r.long() {
+		room := 0
+		switch {
+		case a.long.Load() > 1:
+			a.deep = stretchDeep
+		case a.deep > 0:
+			a.deep--
+		default:
+			room = stretchMost - len(a.stretches)
+		}
+		v.startStretches(s.lead(r, end, room, time.Now()))
+	} else if next := s.advance(end); next.from < next.to && a.busy < aheadBusy {
 		a.busy++
 		v.wg.Go(func() {
 			_ = v.prefetch(v.ctx, next) // a reader that needs it will see the error
@@ -86,8 +106,10 @@ func (v *Volume) readOn(r pageRange) {
 			a.mu.Unlock()
 		})
 	}
-	a.mu.Unlock()
 }
+
+// long reports whether a read of r goes past the cache.
+func (r pageRange) long() bool { return r.to-r.from >= aheadBig }
 
 // Prefetch reads a range into the cache, no more than a quarter of what the
 // cache holds. It is a hint: a block that cannot be read is no error.
