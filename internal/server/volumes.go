@@ -92,7 +92,7 @@ type volumeSet struct {
 var _ nbd.Exports = (*volumeSet)(nil)
 
 func newVolumeSet(s *Server) *volumeSet {
-	v := &volumeSet{s: s, cache: volume.NewCache(s.cfg.Memory / 2), databases: db.NewMemory(s.cfg.Memory / 4), sweep: 10 * time.Second}
+	v := &volumeSet{s: s, cache: volume.NewCache(s.cfg.Memory / 2), databases: db.NewMemory(s.cfg.Memory * 3 / 8), sweep: 10 * time.Second}
 	if s.opts.Demo {
 		v.sweep = time.Second
 	}

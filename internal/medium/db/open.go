@@ -46,10 +46,11 @@ type Memory struct {
 }
 
 // NewMemory returns a share of memory: for blocks of tables, for records, and for
-// what is not in tables yet.
+// what is not in tables yet. Blocks have the most: with those that tell where keys are
+// (some 50 MB for 100 million) a key on the disk is one read.
 func NewMemory(bytes int64) *Memory {
-	return &Memory{blocks: pebble.NewCache(bytes * 3 / 8), tables: int(min(max(bytes/16, 256<<10), 32<<20)),
-		records: bytes / 16, shelves: bytes * 3 / 8}
+	return &Memory{blocks: pebble.NewCache(bytes / 2), tables: int(min(max(bytes/24, 256<<10), 32<<20)),
+		records: bytes / 24, shelves: bytes / 4}
 }
 
 // Close gives the memory back when the last database is closed too.
@@ -120,7 +121,7 @@ func open(fs vfs.FS, on store, o Options) (*DB, error) {
 		db.clock = wallClock
 	}
 	if db.memory == nil {
-		db.memory = NewMemory(64 << 20)
+		db.memory = NewMemory(96 << 20)
 		defer db.memory.Close() // the index keeps a reference
 	}
 	index, err := pebblefs.OpenStore(indexDir, db.indexOptions(fs))
