@@ -29,7 +29,9 @@ import (
 // disconnected, and know as from a disk that lost power.
 //
 // A call that was sent once is made again only under another owner, or a later epoch: the
-// first may still arrive where it was sent to, and must not count there.
+// first may still arrive where it was sent to, and must not count there. A change that an
+// owner may have made before it died is not made again: others may have read and overwritten
+// it since. Its clients are disconnected, by which they know that the outcome is unknown.
 
 const (
 	// followFor is how long calls wait for the next owner, and missFor for one after the
@@ -173,6 +175,41 @@ func (f *follower) next(ctx context.Context, at *spot, err error) *spot {
 		return nil
 	}
 	return to
+}
+
+// change makes a call that changes data. Where an owner may have got it, it is made again
+// only if that one left in good order.
+func (f *follower) change(ctx context.Context, call func(*spot) error) error {
+	for at := f.at.Load(); ; {
+		sent := at.reaches() // from this server nobody follows after a death
+		err := call(at)
+		if err == nil {
+			return nil
+		}
+		to := f.next(ctx, at, err)
+		if to == nil {
+			return err
+		}
+		if sent && !f.leftInOrder(ctx, at) {
+			f.giveUp(fmt.Errorf("it is unknown whether the last owner has made a change: %w", err))
+			return err
+		}
+		at = to
+	}
+}
+
+// reaches reports whether a call may get to another server.
+func (at *spot) reaches() bool {
+	far, is := at.Device.(*farDevice)
+	return is && !far.Ended()
+}
+
+// leftInOrder reports whether the owner of a spot is known to have closed the volume.
+func (f *follower) leftInOrder(ctx context.Context, at *spot) bool {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), followFor)
+	defer cancel()
+	h, err := f.set.s.cat.Head(ctx, f.rec.ID)
+	return err == nil && h.Since != 0 && h.Since <= at.epoch
 }
 
 // seek finds out where the volume is now, after last, if there was one, where cause ended
@@ -351,13 +388,8 @@ func (f *follower) Read(ctx context.Context, p []byte, off int64) (err error) {
 }
 
 // Write implements nbd.Device.
-func (f *follower) Write(ctx context.Context, b *host.Buffer, p []byte, off int64, fua bool) (err error) {
-	for at := f.at.Load(); at != nil; at = f.next(ctx, at, err) {
-		if err = at.Write(ctx, b, p, off, fua); err == nil {
-			return nil
-		}
-	}
-	return err
+func (f *follower) Write(ctx context.Context, b *host.Buffer, p []byte, off int64, fua bool) error {
+	return f.change(ctx, func(at *spot) error { return at.Write(ctx, b, p, off, fua) })
 }
 
 // Flush implements nbd.Device.
@@ -371,23 +403,13 @@ func (f *follower) Flush(ctx context.Context) (err error) {
 }
 
 // Discard implements nbd.Device.
-func (f *follower) Discard(ctx context.Context, off, n int64, fua bool) (err error) {
-	for at := f.at.Load(); at != nil; at = f.next(ctx, at, err) {
-		if err = at.Discard(ctx, off, n, fua); err == nil {
-			return nil
-		}
-	}
-	return err
+func (f *follower) Discard(ctx context.Context, off, n int64, fua bool) error {
+	return f.change(ctx, func(at *spot) error { return at.Discard(ctx, off, n, fua) })
 }
 
 // Zero implements nbd.Device.
-func (f *follower) Zero(ctx context.Context, off, n int64, punch, fua bool) (err error) {
-	for at := f.at.Load(); at != nil; at = f.next(ctx, at, err) {
-		if err = at.Zero(ctx, off, n, punch, fua); err == nil {
-			return nil
-		}
-	}
-	return err
+func (f *follower) Zero(ctx context.Context, off, n int64, punch, fua bool) error {
+	return f.change(ctx, func(at *spot) error { return at.Zero(ctx, off, n, punch, fua) })
 }
 
 // Prefetch implements nbd.Device.

@@ -204,6 +204,44 @@ func TestFollowTheDead(t *testing.T) {
 	want(t, back.ReadAt(ctx, p, 0), atoll.ErrUnreachable)
 }
 
+// A write whose answer was lost with its owner is not made again; one that was never sent is.
+func TestWriteAtTheDead(t *testing.T) {
+	first, second := pair(t, Options{})
+	ctx := t.Context()
+	follow := func(name string) *follower {
+		create(t, first, name, "writethrough")
+		dialNBD(t, second, name)
+		dialNBD(t, first, name)
+		o, _ := hosted(second, name)
+		first.followers.mu.Lock()
+		defer first.followers.mu.Unlock()
+		return first.followers.mu.by[o.id.String()]
+	}
+	busy, idle := follow("busy"), follow("idle")
+	made := 0
+	err := busy.change(ctx, func(*spot) error {
+		if made++; made > 1 {
+			return nil
+		}
+		for _, name := range []string{"busy", "idle"} {
+			o, _ := hosted(second, name)
+			takeOver(t, first, o)
+		}
+		if err := first.cat.EndSession(ctx, second.session().ID()); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the owner has lost both", func() bool { return len(second.volumes.list()) == 0 })
+		return atoll.ErrUnreachable
+	})
+	if err == nil || made != 1 || !busy.lost.Load() {
+		t.Errorf("made %d times: %v; disconnected: %v", made, err, busy.lost.Load())
+	}
+	eventually(t, "the connection has ended", func() bool { return !idle.at.Load().reaches() })
+	if err := idle.Write(ctx, nil, []byte("later"), 0, false); err != nil {
+		t.Errorf("write after the owner's death: %v", err)
+	}
+}
+
 // takeOver makes a server the owner of a volume as if the owner until now were dead.
 func takeOver(t *testing.T, by *Server, o *openVolume) {
 	t.Helper()

@@ -152,6 +152,13 @@ func (c *Client) Blocks() Blocks { return c.p.blocks }
 // Description returns the server's words about the export.
 func (c *Client) Description() string { return c.p.text }
 
+// Ended reports whether the connection has failed or was closed. Calls send nothing then.
+func (c *Client) Ended() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.err != nil
+}
+
 // Features tells what an export can do.
 type Features struct {
 	ReadOnly, Flush, FUA, Trim, Zero, FastZero, MultiConn, Cache, BlockStatus, Structured bool
