@@ -46,8 +46,8 @@ type Memory struct {
 }
 
 // NewMemory returns a share of memory: for blocks of tables, for records, and for
-// what is not in tables yet. Blocks have the most: with those that tell where keys are
-// (some 50 MB for 100 million) a key on the disk is one read.
+// what is not in tables yet. Blocks have the most: each read of a large database needs
+// those that tell where keys are.
 func NewMemory(bytes int64) *Memory {
 	return &Memory{blocks: pebble.NewCache(bytes / 2), tables: int(min(max(bytes/24, 256<<10), 32<<20)),
 		records: bytes / 24, shelves: bytes / 4}
