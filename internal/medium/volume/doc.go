@@ -68,6 +68,7 @@
 //	V8  While the version that the present state grew from is removed, what the
 //	    present state lets go of counts as freed only if the removal succeeds.
 //	V9  Outside of a commit the medium's counts are those of its manifest.
+//	V10 When Close succeeds, writes and discards that it refused have changed nothing.
 //
 // A leaf whose pages are one run could collapse into its node's entry. It does
 // not: the run would lose the pages' check bits, and since batch headers

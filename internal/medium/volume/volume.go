@@ -99,6 +99,7 @@ type Volume struct {
 	locks rangeLock
 	gate  gate       // between log and map
 	door  gate       // into writeback's memory
+	calls gate       // around whole writes and discards (V10)
 	wb    *writeback // nil in writethrough mode
 	ahead readAhead
 	ops   sync.Pool
@@ -114,11 +115,12 @@ type Volume struct {
 	durable atomic.Pointer[rooted] // map of the root in force; nil before the first
 	reclaim reclaimer
 
-	ctx    context.Context // ends with Close or Abort; for the goroutines only
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-	closed atomic.Bool
-	stats  counters
+	ctx     context.Context // ends with Close or Abort; for the goroutines only
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
+	closing atomic.Bool // no more changes begin
+	closed  atomic.Bool
+	stats   counters
 }
 
 // Open loads the root, replays the log since, and returns the volume, ready to
@@ -181,11 +183,16 @@ func (v *Volume) Mode() Mode { return v.opts.Mode }
 // whether or not it returns an error. Calls that are running end first; calls
 // that come later get ErrClosed.
 func (v *Volume) Close(ctx context.Context) error {
+	if v.closing.Swap(true) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, closeLimit)
+	defer cancel()
+	err := v.calls.drain(ctx)
 	if v.closed.Swap(true) {
 		return nil
 	}
-	var err error
-	if !v.opts.ReadOnly {
+	if err == nil && !v.opts.ReadOnly {
 		err = v.closeClean(ctx)
 	}
 	v.cancel()
@@ -204,8 +211,6 @@ func (v *Volume) closeClean(ctx context.Context) error {
 	if err := v.serving(ctx, "close"); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, closeLimit)
-	defer cancel()
 	if v.wb != nil { // what is on its way into memory will be acknowledged
 		if err := v.lockCheckpoint(ctx); err != nil {
 			return err
@@ -239,6 +244,16 @@ func (v *Volume) Abort() {
 	if v.wb != nil {
 		v.wb.drop()
 	}
+}
+
+// begin lets a change in that Close will wait for (V10); calls.exit lets it out.
+func (v *Volume) begin(what string) (gen int, err error) {
+	gen = v.calls.pass()
+	if v.closing.Load() {
+		v.calls.exit(gen)
+		return 0, fmt.Errorf("%s volume %v: %w", what, v.id, atoll.ErrClosed)
+	}
+	return gen, nil
 }
 
 // check says whether an operation on [off, off+n) may begin.

@@ -48,12 +48,17 @@ func (v *Volume) Write(ctx context.Context, b *host.Buffer, p []byte, off int64,
 	if err := v.pace(ctx, n); err != nil {
 		return err
 	}
+	gen, err := v.begin("write")
+	if err != nil {
+		return err
+	}
+	defer v.calls.exit(gen)
 	begun := time.Now()
 	r := span(off, n)
 	if err := v.locks.lock(ctx, r); err != nil {
 		return err
 	}
-	err := v.check("write", off, n, true) // a resize may have come first
+	err = v.check("write", off, n, true) // a resize may have come first
 	if err == nil {
 		if b != nil && off%atoll.BlockSize == 0 && n%atoll.BlockSize == 0 {
 			err = v.writePages(ctx, r.from, b, p, anyEra)
@@ -290,36 +295,37 @@ func (v *Volume) logRecord(ctx context.Context, rec segment.Record) error {
 }
 
 // Discard makes a range holes, which read as zeros; pages that are only partly
-// in it are zeroed in that part. Its effect on the map is durable on return.
+// in it are zeroed in that part. It is durable as Zero is.
 func (v *Volume) Discard(ctx context.Context, off, n int64, fua bool) error {
-	return v.zero(ctx, "discard", off, n)
+	return v.zero(ctx, "discard", off, n, fua)
 }
 
 // Zero makes a range read as zeros. It never writes more than the pages at its
 // edges, whether or not punch asks for holes, and is durable on return but, in
 // writeback mode without fua, for those edges.
 func (v *Volume) Zero(ctx context.Context, off, n int64, punch, fua bool) error {
-	if err := v.zero(ctx, "zero", off, n); err != nil {
-		return err
-	}
-	if fua && v.wb != nil {
-		return v.Flush(ctx)
-	}
-	return nil
+	return v.zero(ctx, "zero", off, n, fua)
 }
 
-func (v *Volume) zero(ctx context.Context, what string, off, n int64) error {
+func (v *Volume) zero(ctx context.Context, what string, off, n int64, fua bool) error {
 	if err := v.check(what, off, n, true); err != nil || n == 0 {
 		return err
 	}
+	gen, err := v.begin(what)
+	if err != nil {
+		return err
+	}
+	defer v.calls.exit(gen)
 	r := span(off, n)
 	if err := v.locks.lock(ctx, r); err != nil {
 		return err
 	}
-	defer v.locks.unlock(r)
-	err := v.check(what, off, n, true)
-	if err == nil {
+	if err = v.check(what, off, n, true); err == nil {
 		err = v.zeroLocked(ctx, off, n)
+	}
+	v.locks.unlock(r)
+	if err == nil && fua && v.wb != nil {
+		err = v.wb.flush(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("%s %d bytes at %d: %w", what, n, off, err)
