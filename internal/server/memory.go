@@ -5,12 +5,13 @@ import (
 	gometrics "runtime/metrics"
 	"time"
 
+	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/medium/volume"
 )
 
 // --memory is what the whole process may have. The garbage collector keeps to it, and works
-// the more the less is free; so caches leave it a quarter. The cache of blocks gives way to
-// all else: maps, indexes, databases, data on their way.
+// the more the less is free; so caches leave it a quarter. What is left by all else
+// (maps, indexes, data on their way) goes to the cache of blocks and to records of databases.
 
 const (
 	// programBytes are the process's that are no heap: its code, what of the catalog's file is
@@ -27,14 +28,21 @@ const (
 // heapLimit returns how large the heap may become.
 func heapLimit(memory int64) int64 { return max(memory-programBytes, memory/2+leastHeap) }
 
-// blockShare returns what the cache of blocks may have when so much is in use with it.
-func blockShare(limit, live, cached int64) int64 { return limit*3/4 - (live - cached) }
+// cacheRoom returns what caches may have when so much is in use with them.
+func cacheRoom(limit, live, cached int64) int64 { return limit*3/4 - (live - cached) }
 
-// tendMemory resizes the cache of blocks until ctx ends.
-func tendMemory(ctx context.Context, cache *volume.Cache, limit int64) {
+// divide shares room between blocks and records, which use so much now: each may have half, and
+// what the other does not use.
+func divide(room, blocks, records int64) (forBlocks, forRecords int64) {
+	return max(room/2, room-records), max(room/2, room-blocks)
+}
+
+// tendMemory resizes the caches until ctx ends.
+func tendMemory(ctx context.Context, cache *volume.Cache, databases *db.Memory, limit int64) {
 	tick := time.NewTicker(memoryEvery)
 	defer tick.Stop()
 	m := []gometrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/cycles/total:gc-cycles"}}
+	var room int64
 	for next := uint64(0); ; {
 		select {
 		case <-ctx.Done():
@@ -43,12 +51,16 @@ func tendMemory(ctx context.Context, cache *volume.Cache, limit int64) {
 		}
 		gometrics.Read(m)
 		live, cycles := int64(m[0].Value.Uint64()), m[1].Value.Uint64()
-		if cycles < next { // live is of before the last change
-			continue
+		blocks, records := cache.Used(), databases.Borrowed()
+		if cycles >= next { // else live is of before the caches became what they are
+			room, next = cacheRoom(limit, max(live, blocks+records), blocks+records), cycles+1
 		}
-		share := blockShare(limit, live, cache.Used())
-		if old := cache.Bytes(); share < old || share > old+limit/32 {
-			cache.Resize(share)
+		forBlocks, forRecords := divide(room, blocks, records)
+		if old := cache.Bytes(); forBlocks < old || forBlocks > old+limit/32 {
+			cache.Resize(forBlocks)
+		}
+		databases.Lend(forRecords)
+		if cache.Used()+databases.Borrowed() < blocks+records-limit/32 {
 			next = cycles + 2
 		}
 	}

@@ -150,7 +150,7 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 	if !o.offline {
 		s.wg.Go(func() { s.heedRevoked(bg) })
 	}
-	s.wg.Go(func() { tendMemory(bg, s.volumes.cache, heap) })
+	s.wg.Go(func() { tendMemory(bg, s.volumes.cache, s.volumes.databases, heap) })
 	if !o.Demo && !o.offline {
 		s.wg.Go(func() { s.keepIdentity(bg) })
 	}

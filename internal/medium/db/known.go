@@ -31,9 +31,20 @@ const (
 	bloomLineKeys = 48        // keys of a line, about: 10 bits for each
 	bloomFirst    = 64        // lines of the first part
 	bloomLarge    = 32 << 10  // lines of a part from which on the next is twice as large, not 8 times
+	bloomRoomy    = 128 << 10 // lines of the largest part that is filled by half
 	vainLooks     = 2 << 10   // looks for what is not there, after which it is worth to learn all
 	learnBytes    = 256 << 20 // of an index, above which that would take long
 )
+
+// newBloomPart returns an empty filter. The errors of all parts add up and each is a read from the
+// disk, so those that cost little memory take half as many keys: they err 30 times less.
+func newBloomPart(lines int) bloomPart {
+	room := lines * bloomLineKeys
+	if lines <= bloomRoomy {
+		room /= 2
+	}
+	return bloomPart{make([][8]uint64, lines), room}
+}
 
 // spots returns the line of a hash, and six times a word and a bit in it.
 func (p *bloomPart) spots(h uint64) (line *[8]uint64, at uint64) {
@@ -94,7 +105,7 @@ func (k *known) add(h uint64, limit int64) {
 			return
 		}
 		k.bytes += int64(lines) * 64
-		k.parts = append(k.parts, bloomPart{make([][8]uint64, lines), lines * bloomLineKeys})
+		k.parts = append(k.parts, newBloomPart(lines))
 		n++
 	}
 	k.parts[n-1].add(h)

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
@@ -34,40 +33,6 @@ type Options struct {
 	Clock func() int64
 	Log   *slog.Logger
 }
-
-// Memory is what the databases of a process may use together.
-type Memory struct {
-	blocks  *pebble.Cache
-	tables  int   // bytes of a memtable
-	records int64 // bytes for records that are in use
-	shelves int64 // bytes for those that were
-	shelved atomic.Int64
-	users   atomic.Int64
-}
-
-// NewMemory returns a share of memory: for blocks of tables, for records, and for
-// what is not in tables yet. Blocks have the most: each read of a large database needs
-// those that tell where keys are.
-func NewMemory(bytes int64) *Memory {
-	return &Memory{blocks: pebble.NewCache(bytes / 2), tables: int(min(max(bytes/24, 256<<10), 32<<20)),
-		records: bytes / 24, shelves: bytes / 4}
-}
-
-// Close gives the memory back when the last database is closed too.
-func (m *Memory) Close() { m.blocks.Unref() }
-
-// share returns how many bytes of records in use a database may have.
-func (m *Memory) share() int { return int(max(m.records/max(m.users.Load(), 1), 64<<10)) }
-
-// shelfGrows reports whether a shelf with this many chunks may have one more.
-func (m *Memory) shelfGrows(chunks int) bool {
-	return m.shelved.Load() < m.shelves && int64(chunks)*shelfChunk < m.shelves/max(m.users.Load(), 1)
-}
-
-// knownLimit is how many bytes a database may use to know what is there. They are worth
-// more than those of a shelf: Pebble reads a block of its largest level to find that
-// something is missing.
-func (m *Memory) knownLimit() int64 { return m.shelves * 3 / 4 / max(m.users.Load(), 1) }
 
 // store is what the index lies on. It hides errors of writing from Pebble, which
 // would end the process: what was written counts if Err is nil afterwards.
@@ -133,7 +98,7 @@ func open(fs vfs.FS, on store, o Options) (*DB, error) {
 	if err := db.load(o); err != nil {
 		return nil, errors.Join(err, index.Close())
 	}
-	db.memory.users.Add(1)
+	db.memory.join(db)
 	if !db.version {
 		db.sweeper.Go(db.sweepLoop)
 		db.kick <- struct{}{}
@@ -280,7 +245,7 @@ func (db *DB) release(ctx context.Context) error {
 	}
 	db.fail(atoll.ErrClosed) // for whoever still calls
 	db.turn.Lock()
-	db.memory.users.Add(-1)
+	db.memory.leave(db)
 	db.tx.shelf.clear()
 	db.turn.Unlock()
 	db.readers.Wait() // none begins any more, but one may wait for the turn

@@ -3,7 +3,6 @@ package db
 import (
 	"encoding/binary"
 	"hash/maphash"
-	"slices"
 )
 
 // shelf keeps records as Pebble has them, also that there is none, in memory that the
@@ -15,14 +14,22 @@ import (
 //
 // Places count on for ever; one below the first chunk's means nothing any more.
 type shelf struct {
-	memory *Memory
-	seed   maphash.Seed
-	slots  []uint64 // in buckets of 8; a key is in one of them at most
-	chunks [][]byte
-	first  uint64 // place of the first chunk
-	used   int    // bytes of the last one
-	puts   int    // since the slots are as many as they are
-	known  known
+	memory  *Memory
+	seed    maphash.Seed
+	slots   []uint64 // in buckets of 8; a key is in one of them at most
+	old     []uint64 // the slots before they were doubled, until all have moved
+	moved   int      // of old, in order
+	chunks  []chunk
+	first   uint64 // place of the first chunk
+	used    int    // bytes of the last one
+	records int    // in all of them
+	known   known
+}
+
+// chunk is records that go together.
+type chunk struct {
+	bytes   *[shelfChunk]byte
+	records int
 }
 
 const (
@@ -52,13 +59,16 @@ func (s *shelf) at(slot uint64) []byte {
 	if place < s.first || slot == 0 {
 		return nil
 	}
-	return s.chunks[(place-s.first)/shelfChunk][place%shelfChunk:]
+	return s.chunks[(place-s.first)/shelfChunk].bytes[place%shelfChunk:]
 }
 
 // find returns the slot of a key, whose hash is h, and its record, nil if it is not on the shelf.
 func (s *shelf) find(key []byte, h uint64) (*uint64, []byte) {
 	if len(s.slots) == 0 {
 		return nil, nil
+	}
+	if s.old != nil {
+		s.move(int(h) & (len(s.old) - 1) &^ (bucket - 1))
 	}
 	slots, tag := s.bucket(h)
 	for i, slot := range slots {
@@ -114,16 +124,17 @@ func (s *shelf) put(key, val []byte) {
 		s.turn()
 	}
 	place := s.first + uint64(len(s.chunks)-1)*shelfChunk + uint64(s.used)
-	r = s.chunks[len(s.chunks)-1][s.used:]
+	last := &s.chunks[len(s.chunks)-1]
+	r = last.bytes[s.used:]
+	last.records++
+	s.records++
 	s.used += size
 	binary.NativeEndian.PutUint16(r, uint16(len(key)))
 	binary.NativeEndian.PutUint16(r[2:], uint16(n))
 	copy(r[4:], key)
 	copy(r[4+len(key):], val)
-	if s.puts++; s.puts > len(s.slots)*3/4 {
-		s.grow()
-	}
 	s.hold(h, place)
+	s.grow()
 }
 
 // hold gives a key with this hash a slot: a free one, or that of the oldest record.
@@ -138,43 +149,67 @@ func (s *shelf) hold(h, place uint64) {
 	slots[oldest] = tag<<placeBits | place
 }
 
+// bytes returns how much memory the shelf takes.
+func (s *shelf) bytes() int64 { return int64(len(s.chunks))*shelfChunk + int64(len(s.slots))*8 }
+
 // turn begins a new chunk, in the place of the first if there is no room for more.
 func (s *shelf) turn() {
-	s.used = 0
+	spare := s.trim(shelfChunk)
 	if s.first == 0 || s.first>>(placeBits-1) != 0 { // places begin behind 0, and anew after 140 TB
 		s.clear()
-		s.first = shelfChunk
+		s.first, s.slots = shelfChunk, make([]uint64, shelfSlots)
+		s.memory.shelved.Add(s.bytes())
 	}
-	if len(s.chunks) > 0 && !s.memory.shelfGrows(len(s.chunks)) {
-		c := s.chunks[0]
-		s.chunks = append(slices.Delete(s.chunks, 0, 1), c)
-		s.first += shelfChunk
-		return
+	if spare == nil {
+		spare = new([shelfChunk]byte)
 	}
 	s.memory.shelved.Add(shelfChunk)
-	s.chunks = append(s.chunks, make([]byte, shelfChunk))
+	s.chunks, s.used = append(s.chunks, chunk{bytes: spare}), 0
 }
 
-// grow makes more slots, up to what the memory for shelves may need.
+// trim drops the oldest chunks until the shelf may have so many bytes more, and returns one of
+// them, nil if there was no need.
+func (s *shelf) trim(more int64) (spare *[shelfChunk]byte) {
+	for len(s.chunks) > 0 && !s.memory.shelfFits(s.bytes(), more) {
+		spare = s.chunks[0].bytes
+		s.records -= s.chunks[0].records
+		s.chunks[0] = chunk{}
+		s.chunks, s.first = s.chunks[1:], s.first+shelfChunk
+		s.memory.shelved.Add(-shelfChunk)
+	}
+	if len(s.slots)*8 > 4*len(s.chunks)*shelfChunk { // little but slots is left
+		s.clear()
+	}
+	return spare
+}
+
+// grow doubles the slots when half are taken, unless they would be larger than the records.
+// Keys move a bucket at a time, so that no command waits for all.
 func (s *shelf) grow() {
-	most := shelfSlots
-	for int64(most)*64 < s.memory.shelves {
-		most *= 2
+	switch {
+	case s.old != nil:
+		s.move(s.moved)
+		if s.moved += bucket; s.moved == len(s.old) {
+			s.old = nil
+		}
+	case s.records > len(s.slots)/2 && 2*len(s.slots)*8 <= len(s.chunks)*shelfChunk:
+		s.memory.shelved.Add(int64(len(s.slots)) * 8)
+		s.old, s.moved, s.slots = s.slots, 0, make([]uint64, 2*len(s.slots))
 	}
-	if s.puts = 0; len(s.slots) >= most {
-		return
-	}
-	old := s.slots
-	s.slots = make([]uint64, min(max(len(old)*32, shelfSlots), most))
-	for _, slot := range old {
+}
+
+// move empties the bucket of the old slots that begins at i into the new ones.
+func (s *shelf) move(i int) {
+	for _, slot := range s.old[i : i+bucket] {
 		if r := s.at(slot); r != nil {
 			s.hold(s.hash(r[4:4+binary.NativeEndian.Uint16(r)]), slot&(1<<placeBits-1))
 		}
 	}
+	clear(s.old[i : i+bucket])
 }
 
-// clear forgets everything and gives the memory back.
+// clear forgets all records and gives the memory back.
 func (s *shelf) clear() {
-	s.memory.shelved.Add(-int64(len(s.chunks)) * shelfChunk)
-	s.slots, s.chunks, s.first, s.used, s.puts = nil, nil, 0, 0, 0
+	s.memory.shelved.Add(-s.bytes())
+	s.slots, s.old, s.chunks, s.first, s.used, s.records = nil, nil, nil, 0, 0, 0
 }

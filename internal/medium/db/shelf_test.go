@@ -15,6 +15,10 @@ func TestShelf(t *testing.T) {
 	told := make(map[string][]byte)
 	known, asked := 0, 0
 	for i := range 300_000 {
+		if i%50_000 == 0 { // it grows and shrinks
+			m.lent.Store(int64(i % 100_000 * 80))
+			s.trim(0)
+		}
 		key := fmt.Sprintf("key%d", rng.IntN(20_000))
 		if rng.IntN(3) > 0 {
 			asked++
@@ -37,7 +41,9 @@ func TestShelf(t *testing.T) {
 		s.put([]byte(key), val)
 		told[key] = val
 	}
-	if size := int64(len(s.chunks)) * shelfChunk; size > m.shelves || size != m.shelved.Load() {
+	m.lent.Store(0)
+	s.trim(0)
+	if size := s.bytes(); size > m.shelves || size != m.shelved.Load() {
 		t.Errorf("%d bytes are on a shelf for %d, which counts %d", size, m.shelves, m.shelved.Load())
 	}
 	if known < asked/10 {
@@ -46,5 +52,40 @@ func TestShelf(t *testing.T) {
 	s.clear()
 	if m.shelved.Load() != 0 {
 		t.Errorf("%d bytes are counted when there are none", m.shelved.Load())
+	}
+}
+
+// With room enough nearly all records are found, also while their slots move.
+func TestShelfGrows(t *testing.T) {
+	s := newShelf(&Memory{shelves: 64 << 20})
+	key := func(i int) []byte { return fmt.Appendf(nil, "key%040d", i) }
+	const n = 100_000
+	missed := 0
+	for i := range n {
+		s.put(key(i), []byte("value"))
+		if _, ok := s.get(key(i / 2)); !ok {
+			missed++
+		}
+	}
+	if missed > n/25 {
+		t.Errorf("%d of %d records were not found", missed, n)
+	}
+}
+
+// The filters of a database of usual size take few keys for present that are not.
+func TestKnownErrsSeldom(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 2))
+	k := known{all: true}
+	for range 1_000_000 {
+		k.add(rng.Uint64(), 64<<20)
+	}
+	wrong := 0
+	for range 100_000 {
+		if k.has(rng.Uint64()) {
+			wrong++
+		}
+	}
+	if t.Logf("%d of 100000", wrong); wrong > 500 {
+		t.Fail()
 	}
 }
