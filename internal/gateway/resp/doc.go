@@ -7,7 +7,8 @@
 // rounds. In a round it reads what has come, runs the commands of all connections
 // in turns of their databases, makes all changes durable together, and only then
 // sends the replies, one write for each connection. That is what Redis does with
-// appendfsync always, and keeps the work for a command small.
+// appendfsync always, and keeps the work for a command small. A round that has written
+// stays open for up to a millisecond while clients of the round before keep coming.
 //
 // What would keep the others waiting (opening a database, checking a password, reading
 // from a disk what the next requests ask for) happens in goroutines of its own, while the

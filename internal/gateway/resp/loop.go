@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,6 +19,9 @@ const (
 	readSize  = 64 << 10
 	partAfter = 2 * time.Millisecond // a round that takes longer to be durable leaves the loop
 	syncLimit = 30 * time.Second     // and after this the clients are told that nobody knows
+
+	gatherFor = time.Millisecond      // how long a round may stay open for more clients
+	gatherGap = 50 * time.Microsecond // and how long without any coming
 )
 
 // loop serves connections in rounds. Fields are used by the goroutine that leads.
@@ -30,6 +34,10 @@ type loop struct {
 	conns map[int]*conn
 	again []*conn // have more input than they could use in their last round
 	round *round
+
+	answered   []*conn // since the last round was gathered
+	answeredAt time.Time
+	patience   time.Duration // for them: less than gatherFor where syncs are quick
 
 	at *db.DB // whose turn the loop has, if any
 	tx *db.Tx
@@ -114,16 +122,11 @@ func (l *loop) lead() {
 		l.now = time.Now()
 		again := l.again
 		l.again = nil
-		for _, e := range events[:max(n, 0)] {
-			if int(e.Fd) == l.wake {
-				l.runPosted()
-			} else if c := l.conns[int(e.Fd)]; c != nil && c.age == e.Pad {
-				c.ready(e.Events)
-			}
-		}
+		l.attend(events[:max(n, 0)])
 		for _, c := range again {
 			c.goOn()
 		}
+		l.gather(events)
 		if !l.finish() {
 			return
 		}
@@ -132,6 +135,45 @@ func (l *loop) lead() {
 			return
 		}
 	}
+}
+
+// attend does what epoll has told of.
+func (l *loop) attend(events []unix.EpollEvent) {
+	for _, e := range events {
+		if int(e.Fd) == l.wake {
+			l.runPosted()
+		} else if c := l.conns[int(e.Fd)]; c != nil && c.age == e.Pad {
+			c.ready(e.Events)
+		}
+	}
+}
+
+// gather lets clients that were just answered join a round that will wait for the disk, as long
+// as they keep coming. Else busy clients fall into two halves that each wait for the other's sync
+// before their own. A client that is alone waits for nobody.
+func (l *loop) gather(events []unix.EpollEvent) {
+	for l.awaits() && time.Since(l.now) < l.patience {
+		l.leave()
+		if !slices.ContainsFunc(l.round.marks, func(m mark) bool { return !m.db.Durable(m.m) }) {
+			break
+		}
+		n, _ := unix.EpollWait(l.epoll, events, 0) // lead will see the error too
+		if n > 0 {
+			l.attend(events[:n])
+			continue
+		}
+		gap := unix.NsecToTimespec(int64(gatherGap))
+		if n, _ := unix.Ppoll([]unix.PollFd{{Fd: int32(l.epoll), Events: unix.POLLIN}}, &gap, nil); n <= 0 {
+			break
+		}
+	}
+	clear(l.answered)
+	l.answered = l.answered[:0]
+}
+
+// awaits reports whether a client that was just answered has not come again.
+func (l *loop) awaits() bool {
+	return l.now.Sub(l.answeredAt) < gatherFor && slices.ContainsFunc(l.answered, func(c *conn) bool { return !c.in && !c.stopped() })
 }
 
 func (l *loop) runPosted() {
@@ -272,6 +314,8 @@ func (l *loop) finish() bool {
 	}
 	l.syncs++
 	id := l.syncs // another leader may count on meanwhile
+	begun := time.Now()
+	l.patience = gatherFor
 	l.leading.Store(id)
 	l.timer.Reset(partAfter)
 	err := wait(open)
@@ -280,6 +324,7 @@ func (l *loop) finish() bool {
 		return false
 	}
 	l.timer.Stop()
+	l.patience = min(2*time.Since(begun), gatherFor)
 	if err != nil {
 		r.fail(err)
 	}
@@ -378,6 +423,7 @@ func (l *loop) reply(r *round) {
 		c.used, c.usedMore = [2]*db.DB{}, false
 		c.flush()
 	}
+	l.answered, l.answeredAt = append(l.answered, r.conns...), time.Now()
 	if r == l.round {
 		clear(r.conns)
 		r.conns, r.marks = r.conns[:0], r.marks[:0]
