@@ -26,7 +26,8 @@ type Options struct {
 	IndexBytes int64
 	// Inodes bounds the inodes in memory that nobody uses (100,000).
 	Inodes int
-	// InlineBytes is the size up to which a file is kept in the index (2048).
+	// InlineBytes is the size up to which a file is kept in the index though nobody
+	// syncs it (2048).
 	InlineBytes int64
 
 	// Older leaves a file system in its format, for servers of an older release that may

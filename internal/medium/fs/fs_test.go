@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/atollstore/atoll/internal/medium/fs/fstest"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
@@ -146,4 +147,39 @@ func TestManyRegions(t *testing.T) {
 	no(t, f.Check(t.Context()))
 	u.Close()
 	no(t, f.Close(t.Context()))
+}
+
+// A file of one page is synced by one write, that of the index. It outlives a crash, and can grow.
+func TestSyncedPage(t *testing.T) {
+	ctx := t.Context()
+	v := fstest.New(t, mediumtest.NewCluster(t, 3))
+	defer v.Close()
+	want := bytes.Repeat([]byte("page"), pageSize/4)
+	f, err := Open(ctx, v.Volume, Options{WriteDelay: time.Hour})
+	no(t, err)
+	u := f.Attach(ClientOptions{})
+	a, err := u.Make(Root, "a", Make{Mode: modeReg | 0o644})
+	no(t, err)
+	no(t, u.Write(ctx, a.Ino, want, 0, false))
+	for _, pages := range []int64{0, 2} {
+		no(t, u.Fsync(ctx, a.Ino))
+		f.Abort()
+		f, err = Open(ctx, v.Volume, Options{})
+		no(t, err)
+		u = f.Attach(ClientOptions{})
+		got := make([]byte, 2*pageSize)
+		n, err := u.Read(ctx, a.Ino, got, 0)
+		no(t, err)
+		in, err := f.get(a.Ino)
+		no(t, err)
+		in.mu.Lock()
+		if !bytes.Equal(got[:n], want) || in.rec.pages != pages {
+			t.Errorf("%d bytes in %d pages, want %d in %d", n, in.rec.pages, len(want), pages)
+		}
+		f.release(in)
+		no(t, u.Write(ctx, a.Ino, []byte("more"), int64(len(want)), false))
+		want = append(want, "more"...)
+	}
+	u.Close()
+	no(t, f.Close(ctx))
 }

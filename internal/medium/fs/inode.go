@@ -54,6 +54,7 @@ type inode struct {
 	regions map[int64]*region
 	segs    []*seg // not written yet, by page
 	listed  bool   // in the dirty list
+	synced  bool   // fsync was called for it
 	attrs   bool   // times in memory are newer than the record
 	dead    bool   // has no name and no record any more
 	orphan  bool   // has no name, and a record

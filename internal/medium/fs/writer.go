@@ -325,9 +325,10 @@ func (f *FS) takeOff(in *inode, pieces []piece) ([]piece, error) {
 	return pieces, nil
 }
 
-// small reports whether a file is to be kept in its inode.
+// small reports whether a file is to be kept in its inode. One that somebody waits for may
+// fill a page: there it is durable after one flush of the disks, not two in a row (F2).
 func (f *FS) small(in *inode) bool {
-	return in.size <= f.opts.InlineBytes && in.rec.pages == 0 && in.isReg()
+	return (in.size <= f.opts.InlineBytes || in.synced && in.size <= pageSize) && in.rec.pages == 0 && in.isReg()
 }
 
 // place finds room in the volume for pieces that have none; a piece may become
@@ -505,6 +506,7 @@ func (f *FS) keepInline(in *inode) {
 func (f *FS) fsync(ctx context.Context, in *inode) error {
 	in.mu.Lock()
 	clean := len(in.segs) == 0 && in.size == in.rec.size && !in.attrs && len(in.flushing) == 0
+	in.synced = true
 	in.mu.Unlock()
 	if !clean {
 		if err := f.writeInode(ctx, in); err != nil {
