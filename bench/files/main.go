@@ -46,7 +46,7 @@ type target struct {
 
 func main() {
 	rounds := flag.Int("rounds", 3, "rounds; medians are reported")
-	dir := flag.String("dir", "", "directory on the disk to measure (default: a new one here)")
+	dir := flag.String("dir", ".", "directory on the disk to measure; the data go into a new one in it")
 	only := flag.String("only", "", "regular expression: workloads to run")
 	pick := flag.String("targets", "", "regular expression: targets to run")
 	atoll := flag.String("atoll", "bin/atoll", "the binary to measure")
@@ -107,12 +107,10 @@ func readAhead(dir string) error {
 
 // run starts all targets and measures them in turn.
 func run(ctx context.Context, atoll, dir string, rounds int, list []workload, filter, pick *regexp.Regexp) (err error) {
-	if dir == "" {
-		if dir, err = os.MkdirTemp(".", "bench-data-"); err != nil {
-			return err
-		}
-		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if dir, err = os.MkdirTemp(dir, "bench-data-"); err != nil {
+		return err
 	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	if dir, err = filepath.Abs(dir); err != nil {
 		return err
 	}

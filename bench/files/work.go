@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -177,6 +178,8 @@ func (s small) list(_ context.Context, _ target, dir string) (float64, time.Dura
 
 // synced has several writers that make each file durable.
 func (s small) synced(_ context.Context, _ target, dir string) (float64, time.Duration, error) {
+	// As processes would, all go on when one waits in a system call.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2 * syncers))
 	data := content()
 	errs := make([]error, syncers)
 	var wg sync.WaitGroup
