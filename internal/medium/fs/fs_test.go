@@ -183,3 +183,25 @@ func TestSyncedPage(t *testing.T) {
 	u.Close()
 	no(t, f.Close(ctx))
 }
+
+// A file that cannot be read is not left out of a listing as if it were gone.
+func TestListUnreadable(t *testing.T) {
+	v := fstest.New(t, mediumtest.NewCluster(t, 3))
+	defer v.Close()
+	f, err := Open(t.Context(), v.Volume, Options{})
+	no(t, err)
+	u := f.Attach(ClientOptions{})
+	a, err := u.Make(Root, "a", Make{})
+	no(t, err)
+	u.Close()
+	no(t, f.Close(t.Context()))
+	f, err = Open(t.Context(), v.Volume, Options{})
+	no(t, err)
+	defer f.Abort()
+	b, k := f.index.batch(), key1(keyInode, a.Ino)
+	b.set(k.one(), []byte("damaged"))
+	no(t, b.commit())
+	if f.Attach(ClientOptions{}).ReadDirAttr(Root, 0, func(*Entry, *Attr) bool { return true }) == nil {
+		t.Error("the listing tells of no error")
+	}
+}

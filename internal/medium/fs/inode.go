@@ -306,10 +306,11 @@ func (f *FS) get(ino uint64) (*inode, error) {
 			return in, nil
 		}
 		in.mu.Lock() // who found it missing is reading it
-		defer in.mu.Unlock()
-		if !in.loaded.Load() {
+		loaded := in.loaded.Load()
+		in.mu.Unlock()
+		if !loaded { // which need not mean that there is none
 			in.pins.Add(-1)
-			return nil, ErrStale
+			return f.get(ino)
 		}
 		return in, nil
 	}

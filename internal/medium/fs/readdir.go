@@ -1,6 +1,9 @@
 package fs
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // Entry is a name in a directory.
 type Entry struct {
@@ -49,17 +52,21 @@ func (c *Client) ReadDir(ino, cookie uint64, fn func(e *Entry) bool) error {
 }
 
 // ReadDirAttr is ReadDir with the attributes of each entry, which the client then
-// holds if fn returned true. "." and ".." have none.
+// holds if fn returned true. "." and ".." have none. Attributes that cannot be read are an error.
 func (c *Client) ReadDirAttr(ino, cookie uint64, fn func(e *Entry, a *Attr) bool) error {
-	return c.ReadDir(ino, cookie, func(e *Entry) bool {
+	var unread error
+	err := c.ReadDir(ino, cookie, func(e *Entry) bool {
 		if e.Cookie < firstCookie {
 			return fn(e, nil)
 		}
 		c.hold(e.Ino)
 		a, err := c.attr(e.Ino)
-		if err != nil || a.Nlink == 0 { // removed meanwhile
+		if err != nil || a.Nlink == 0 {
 			c.unhold(e.Ino)
-			return true
+			if err != ErrStale { // else it was removed meanwhile
+				unread = err
+			}
+			return unread == nil
 		}
 		if !fn(e, &a) {
 			c.unhold(e.Ino)
@@ -67,6 +74,7 @@ func (c *Client) ReadDirAttr(ino, cookie uint64, fn func(e *Entry, a *Attr) bool
 		}
 		return true
 	})
+	return cmp.Or(err, unread)
 }
 
 const (
