@@ -54,6 +54,7 @@ func (s *Server) find(name []byte) *command {
 // run answers a request.
 func (c *conn) run(a [][]byte) {
 	c.join()
+	c.nextDraft()
 	s := c.l.s
 	s.done++
 	c.failed = false
@@ -113,6 +114,10 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	}
 	if c.far != nil && c.multi != nil { // of those that are not queued
 		c.fail("ERR " + strings.ToUpper(cmd.name) + " inside MULTI is not allowed")
+		return
+	}
+	if c.far != nil && c.long.came != nil {
+		c.fail(msgDraftLost)
 		return
 	}
 	if c.far != nil {
@@ -205,9 +210,13 @@ func (s *Server) known(user, name string) *opened {
 	return nil
 }
 
-// reap lets go of databases that failed or that nobody uses.
-func (s *Server) reap() {
-	now := time.Now()
+// reap lets go of databases that failed or that nobody uses, and of clients that stall.
+func (s *Server) reap(now time.Time) {
+	for _, c := range s.l.conns {
+		if c.long.stalled(now) {
+			c.close()
+		}
+	}
 	for key, o := range s.dbs {
 		if o.DB.Err() == nil && (now.Sub(o.used) < idleAfter || s.l.blocked[o.DB] != nil) {
 			continue

@@ -63,6 +63,7 @@ type conn struct {
 	subs    subscriptions
 	wait    *wanted
 	mute    muting
+	long    transfer
 }
 
 // ready is called when something happened to the socket.
@@ -83,12 +84,15 @@ func (c *conn) ready(events uint32) {
 
 // stopped reports whether the client's further requests have to wait.
 func (c *conn) stopped() bool {
-	return c.away || c.closed || c.leaving || c.wait != nil || len(c.out)-c.sent > outPause
+	return c.away || c.closed || c.leaving || c.wait != nil || c.long.going != nil || len(c.out)-c.sent > outPause
 }
 
 // goOn uses the input that there is: one buffer for each round, so that all get
 // their turn.
 func (c *conn) goOn() {
+	if c.long.going != nil {
+		c.sendPart()
+	}
 	if c.stopped() {
 		return
 	}
@@ -177,6 +181,7 @@ func (c *conn) feed(data []byte) bool {
 	default:
 		p.rest = append(p.rest, data...)
 	}
+	c.takePart()
 	c.sendFar()
 	return !c.closed
 }
@@ -250,7 +255,7 @@ func (c *conn) flush() {
 	}
 	if c.leaving {
 		c.close()
-	} else if paused || len(c.parser.rest) > 0 && c.parser.pos == 0 {
+	} else if paused || c.long.going != nil || len(c.parser.rest) > 0 && c.parser.pos == 0 {
 		c.l.again = append(c.l.again, c)
 	}
 }
@@ -264,6 +269,7 @@ func (c *conn) close() {
 	c.unblock()
 	c.unsubscribe()
 	c.leaveFar()
+	c.endTransfers()
 	delete(c.l.conns, c.fd)
 	unix.Close(c.fd) // which takes it off epoll
 	c.l.s.closed(c)

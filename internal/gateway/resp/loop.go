@@ -191,7 +191,7 @@ func (l *loop) runPosted() {
 // reap looks after idle databases now and then.
 func (l *loop) reap() {
 	l.post(func() {
-		l.s.reap()
+		l.s.reap(l.now)
 		l.reaper.Reset(idleAfter / 2)
 	})
 }
@@ -421,6 +421,7 @@ func (l *loop) reply(r *round) {
 	for _, c := range r.conns {
 		c.in = false
 		c.used, c.usedMore = [2]*db.DB{}, false
+		c.endDraft()
 		c.flush()
 	}
 	l.answered, l.answeredAt = append(l.answered, r.conns...), time.Now()

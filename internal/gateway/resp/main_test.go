@@ -24,11 +24,12 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // shelf has databases in memory by name.
 type shelf struct {
-	t     testing.TB
-	split bool
-	mu    sync.Mutex
-	dbs   map[string]*db.DB
-	held  int
+	t      testing.TB
+	split  bool
+	server *resp.Server
+	mu     sync.Mutex
+	dbs    map[string]*db.DB
+	held   int
 }
 
 func (s *shelf) open(_ context.Context, user, name string, create bool) (resp.Database, error) {
@@ -72,6 +73,7 @@ func start(t testing.TB, o resp.Options, more ...net.Listener) (addr string, s *
 		o.Open = s.open
 	}
 	srv, err := resp.New(o)
+	s.server = srv
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -34,7 +34,15 @@ func stringCommands() []command {
 }
 
 func (c *conn) get(tx *db.Tx, a [][]byte) {
-	v, err := tx.Look(a[1])
+	if v, ok := tx.Glance(a[1]); ok {
+		c.value(v)
+		return
+	}
+	if n, err := tx.Strlen(a[1]); err == nil && n > wholeBytes {
+		c.sendString(tx, a[1], 0, n)
+		return
+	}
+	v, err := tx.Get(a[1])
 	if err != nil {
 		c.err(err)
 		return
@@ -141,7 +149,12 @@ func (c *conn) setString(tx *db.Tx, a [][]byte) {
 		done = tx.Exists(c.stringKind(), a[1]) == xx
 	}
 	if done {
-		tx.Set(a[1], db.Raw(a[2]), t.keep)
+		if c.long.came == nil {
+			tx.Set(a[1], db.Raw(a[2]), t.keep)
+		} else if tx.SetDraft(a[1], c.long.came, a[2], t.keep) != nil {
+			c.fail(msgDraftLost)
+			return
+		}
 		if t.at != 0 {
 			tx.Expire(db.String, a[1], t.at)
 		}
@@ -372,7 +385,7 @@ func (c *conn) getrange(tx *db.Tx, a [][]byte) {
 		c.text("")
 		return
 	}
-	c.bulk(tx.Part(a[1], start, stop+1))
+	c.sendString(tx, a[1], start, stop+1)
 }
 
 func (c *conn) setrange(tx *db.Tx, a [][]byte) {

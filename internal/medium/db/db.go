@@ -39,6 +39,7 @@ type DB struct {
 	shaped  uint64            // the sequence number of the last creation or end of a key
 	sweepAt int64             // when the sweeper wants to run next, in ms
 	feeds   []*Feed
+	drafts  map[uint64]*Draft // by id
 	// ignorant asks the sweeper to learn which records there are.
 	ignorant bool
 
@@ -55,6 +56,7 @@ type DB struct {
 	kick    chan struct{} // tells the sweeper that it is wanted earlier
 	sweeper sync.WaitGroup
 	readers sync.WaitGroup // of the index, who do not have the turn
+	reading sync.Map       // the open *Reader, as keys
 }
 
 // Mark says how much of a database has to be durable.

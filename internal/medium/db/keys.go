@@ -291,6 +291,7 @@ func (tx *Tx) clearAll() {
 	if tx.writes != nil {
 		tx.writes.noteAll()
 	}
+	clear(tx.db.drafts)
 	tx.shelf.clear()
 	tx.shelf.known = known{all: true}
 	clear(tx.db.ranks)

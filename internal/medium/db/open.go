@@ -78,7 +78,7 @@ func OpenFS(fs vfs.FS, o Options) (*DB, error) { return open(fs, nil, o) }
 func open(fs vfs.FS, on store, o Options) (*DB, error) {
 	db := &DB{log: o.Log, store: on, memory: o.Memory, version: o.Version, older: o.Older, clock: o.Clock,
 		txns: make(map[*Txn]struct{}), changed: make(map[string]uint64), ranks: make(map[string]*ranks),
-		quit: make(chan struct{}), kick: make(chan struct{}, 1), sweepAt: never}
+		drafts: make(map[uint64]*Draft), quit: make(chan struct{}), kick: make(chan struct{}, 1), sweepAt: never}
 	if db.log == nil {
 		db.log = slog.New(slog.DiscardHandler)
 	}
@@ -248,6 +248,9 @@ func (db *DB) release(ctx context.Context) error {
 	db.memory.leave(db)
 	db.tx.shelf.clear()
 	db.turn.Unlock()
+	for r := range db.reading.Range {
+		r.(*Reader).Close()
+	}
 	db.readers.Wait() // none begins any more, but one may wait for the turn
 	db.turn.Lock()
 	defer db.turn.Unlock()

@@ -19,22 +19,31 @@ func (tx *Tx) Get(key []byte) (Value, error) {
 
 // Look is Get for those who use the value at once: it is valid until the next call.
 func (tx *Tx) Look(key []byte) (Value, error) {
+	if v, ok := tx.Glance(key); ok {
+		return v, nil
+	}
+	return tx.Get(key)
+}
+
+// Glance is Look where that is cheap: for missing keys and short strings that do not expire,
+// outside of transactions. Of all else it reports false.
+func (tx *Tx) Glance(key []byte) (Value, bool) {
 	if tx.txn != nil {
-		return tx.Get(key)
+		return nil, false
 	}
 	tx.key = append(append(tx.key[:0], prefixRow, tx.space(String)), key...)
 	if r := tx.cached(tx.key); r != nil {
-		if r.row.kind == String && r.row.expire == 0 {
-			return tx.value(r.row), nil
+		if r.row.kind == String && r.row.expire == 0 && !r.row.long() {
+			return r.row.val, true
 		}
 	} else if val := tx.fetch(tx.key); val == nil {
-		return nil, nil
+		return nil, true
 	} else if Kind(val[0]) == String { // and does not expire
 		if _, n := binary.Uvarint(val[1:]); n > 0 && len(val) > 1+n && val[1+n]&inPieces == 0 {
-			return val[1+n:], nil
+			return val[1+n:], true
 		}
 	}
-	return tx.Get(key)
+	return nil, false
 }
 
 // Set makes key a string with this value, which the database keeps, whatever it

@@ -91,6 +91,9 @@ func (tx *Tx) sweepLitter() {
 	var left int64 = sweepPoints
 	var check error
 	for check == nil && it.next() {
+		if tx.db.drafts[binary.BigEndian.Uint64(it.key[1:])] != nil {
+			continue
+		}
 		if left <= 0 || b.Count() > 2*sweepPoints {
 			tx.db.sweepBy(tx.now)
 			break
