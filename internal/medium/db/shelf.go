@@ -16,7 +16,7 @@ import (
 type shelf struct {
 	memory  *Memory
 	seed    maphash.Seed
-	slots   []uint64 // in buckets of 8; a key is in one of them at most
+	slots   []uint64 // in buckets; a key is in one of them at most
 	old     []uint64 // the slots before they were doubled, until all have moved
 	moved   int      // of old, in order
 	chunks  []chunk
@@ -36,7 +36,7 @@ const (
 	shelfChunk  = 64 << 10
 	shelfRecord = 8 << 10 // larger records stay with Pebble
 	shelfSlots  = 2 << 10 // at first
-	bucket      = 8
+	bucket      = 16      // with 8, one record in a hundred loses its slot
 	placeBits   = 48
 	noRecord    = 0xffff
 )

@@ -67,7 +67,7 @@ func TestShelfGrows(t *testing.T) {
 			missed++
 		}
 	}
-	if missed > n/25 {
+	if missed > n/250 {
 		t.Errorf("%d of %d records were not found", missed, n)
 	}
 }
