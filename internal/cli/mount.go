@@ -148,6 +148,11 @@ func (a *App) umount(cmd *cobra.Command, dir string, force bool) error {
 		return err
 	}
 	if served && !force { // a process of its own serves it
+		ctx, cancel := context.WithTimeout(cmd.Context(), forceWait)
+		defer cancel()
+		if err := fuse.Sync(ctx, dir); err != nil {
+			return api.WithHint(err, "it stays mounted; --force ends it all the same")
+		}
 		if err := fuse.Leave(dir); err != nil {
 			return api.WithHint(err, "close what uses it (fuser -m "+dir+"), or add --force")
 		}

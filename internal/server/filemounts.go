@@ -492,6 +492,9 @@ func (b *backend) UnmountFiles(ctx context.Context, r *atollv1.UnmountRequest) (
 	m.mu.Lock()
 	now := m.now
 	m.mu.Unlock()
+	if err := f.store(ctx, now, r.Force); err != nil {
+		return nil, err
+	}
 	if now == nil || r.Force { // it is being made again, or to end in any case
 		f.forget(m)
 		m.finish()
@@ -504,6 +507,26 @@ func (b *backend) UnmountFiles(ctx context.Context, r *atollv1.UnmountRequest) (
 	case <-ctx.Done():
 		return nil, fmt.Errorf("unmount %s: %w", m.Dir, atoll.ErrTimeout)
 	}
+}
+
+// store makes durable what was written on a mount that is to end, if it is there. With force
+// that is only tried.
+func (f *fileMounts) store(ctx context.Context, m *fuse.Mount, force bool) error {
+	if m == nil {
+		return nil
+	}
+	if !force {
+		if err := m.Sync(ctx); err != nil {
+			return api.WithHint(err, "it stays mounted; --force ends it all the same")
+		}
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, answerWait)
+	defer cancel()
+	if err := m.Sync(ctx); err != nil {
+		f.s.log.Warn("mount ended before all was durable", "dir", m.Dir(), "err", err)
+	}
+	return nil
 }
 
 // ListFileMounts implements api.FileMounts.

@@ -124,7 +124,7 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 
 // attach makes the mount a client of the file system, with the lease if that can be had.
 func (m *Mount) attach(f *fs.FS, o Options) *raw {
-	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), root: o.Root, notices: newNotices(m.log), life: m.ctx}
+	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), f: f, root: o.Root, notices: newNotices(m.log), life: m.ctx}
 	if o.Versions != nil {
 		r.past = newPast(*o.Versions)
 	}
@@ -322,6 +322,39 @@ func (m *Mount) Dir() string { return m.dir }
 // Done is closed when the mount has ended.
 func (m *Mount) Done() <-chan struct{} { return m.done }
 
+// Sync makes durable all that was written on the mount. It waits until ctx ends at most.
+func (m *Mount) Sync(ctx context.Context) error {
+	if m.raw == nil {
+		return Sync(ctx, m.dir)
+	}
+	return syncWithin(ctx, m.dir, func() error { return m.raw.f.Sync(ctx) })
+}
+
+// Sync is Mount.Sync for the mount on a directory, whoever serves it.
+func Sync(ctx context.Context, dir string) error {
+	return syncWithin(ctx, dir, func() error {
+		fd, err := unix.Open(dir, unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+		if err != nil {
+			return err
+		}
+		return errors.Join(unix.Fsync(fd), unix.Close(fd))
+	})
+}
+
+func syncWithin(ctx context.Context, dir string, sync func() error) (err error) {
+	done := make(chan error, 1)
+	go func() { done <- sync() }() // stays until the mount ends, if nobody answers
+	select {
+	case err = <-done:
+	case <-ctx.Done():
+		err = atoll.ErrTimeout
+	}
+	if err != nil {
+		return fmt.Errorf("make durable what was written on %s: %w", dir, err)
+	}
+	return nil
+}
+
 // Unmount ends the mount. Without force it fails with ErrBusy while files are in
 // use; with force it is taken out of the tree at once, and ends with its last user.
 func (m *Mount) Unmount(force bool) error {
@@ -462,6 +495,7 @@ func Found(dir string, within time.Duration) (name string, served bool) {
 type raw struct {
 	gofuse.RawFileSystem
 	server  *gofuse.Server // nil before it serves
+	f       *fs.FS
 	c       *fs.Client
 	root    uint64
 	valid   uint64 // seconds that the kernel may believe what it is told

@@ -24,19 +24,30 @@ func no(t testing.TB, err error) {
 // mounted mounts a new file system, if that can be done here.
 func mounted(t testing.TB) (*fs.FS, *Mount) {
 	t.Helper()
+	return mountedWith(t, newVolume(t), fs.Options{}, Options{Name: "files"})
+}
+
+// newVolume returns one for a mount, which ends with the test.
+func newVolume(t testing.TB) *fstest.Volume {
+	t.Helper()
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
 		t.Skip("needs root and /dev/fuse")
 	}
-	c := mediumtest.NewCluster(t, 3)
-	v := fstest.New(t, c)
-	f, err := fs.Open(t.Context(), v.Volume, fs.Options{})
+	v := fstest.New(t, mediumtest.NewCluster(t, 3))
+	t.Cleanup(v.Close)
+	return v
+}
+
+// mountedWith mounts the file system of a volume.
+func mountedWith(t testing.TB, v *fstest.Volume, files fs.Options, o Options) (*fs.FS, *Mount) {
+	t.Helper()
+	f, err := fs.Open(t.Context(), v.Volume, files)
 	no(t, err)
-	m, err := New(f, t.TempDir(), Options{Name: "files"})
+	m, err := New(f, t.TempDir(), o)
 	no(t, err)
 	t.Cleanup(func() {
 		no(t, m.Unmount(false))
 		no(t, f.Close(context.Background())) // the test's own has ended
-		v.Close()
 	})
 	return f, m
 }

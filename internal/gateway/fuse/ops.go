@@ -351,8 +351,12 @@ func (r *raw) Fsync(_ <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {
 	return status(r.c.Fsync(r.ctx(), r.node(in.NodeId)))
 }
 
-// FsyncDir answers FSYNCDIR.
+// FsyncDir answers FSYNCDIR. That of the mount's root stands for syncfs(2), of which we do not
+// hear: it makes everything durable.
 func (r *raw) FsyncDir(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {
+	if in.NodeId == gofuse.FUSE_ROOT_ID {
+		return status(r.f.Sync(r.ctx()))
+	}
 	return r.Fsync(cancel, in)
 }
 

@@ -15,7 +15,8 @@
 // writes it in large pieces, and enters the extents into the index. Pages that have
 // a place are written there again: the volume keeps versions apart. Fsync does the
 // same for one file at once, and then syncs the index, together with all who wait
-// for that. Files of up to 2 KiB lie in the index, and of up to 4 KiB when they were synced.
+// for that; else it is synced once a second. Files of up to 2 KiB lie in the index, and
+// of up to 4 KiB when they were synced.
 //
 // # Life of a change of names
 //

@@ -20,7 +20,8 @@ type Options struct {
 	ReadOnly bool
 	// DirtyBytes bounds the data in memory that are not in the volume yet (256 MiB).
 	DirtyBytes int64
-	// WriteDelay is how long data may wait in memory when nobody syncs them (1 s).
+	// WriteDelay is how long data may wait in memory when nobody syncs them, and then
+	// how long the index may (1 s).
 	WriteDelay time.Duration
 	// IndexBytes bounds the cache of the index (64 MiB).
 	IndexBytes int64
@@ -123,6 +124,7 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 		for range writers {
 			f.wg.Go(f.writer)
 		}
+		f.wg.Go(f.syncer)
 		f.wg.Go(f.reap)
 		f.wg.Go(f.discarder)
 		f.wg.Go(f.janitor)

@@ -128,6 +128,22 @@ func (f *FS) writer() {
 	}
 }
 
+// syncer makes durable what nobody syncs. While nothing changes it writes nothing.
+func (f *FS) syncer() {
+	tick := time.NewTicker(f.opts.WriteDelay)
+	defer tick.Stop()
+	for {
+		select {
+		case <-f.ctx.Done():
+			return
+		case <-tick.C:
+		}
+		if f.index.sync() != nil {
+			return // the index has stopped, which Err tells
+		}
+	}
+}
+
 // writeList writes inodes taken from the dirty list, some at a time.
 func (f *FS) writeList(ctx context.Context, list []*inode) error {
 	var err error
