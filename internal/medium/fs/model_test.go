@@ -84,10 +84,7 @@ func (m *model) past() past {
 func (m *model) backup() {
 	m.note("backup")
 	m.same(m.f.Freeze(m.ctx(), func(context.Context) error { m.version = m.past(); return nil }), 0)
-	for _, n := range m.all((*node).file) {
-		n.past = [][]byte{slices.Clone(n.data)}
-	}
-	m.durable = true
+	m.synced()
 }
 
 // compareEras: what has changed since the last version is marked.
@@ -449,10 +446,7 @@ func (m *model) sync() {
 	if n == nil || m.rng.IntN(4) == 0 {
 		m.note("sync")
 		m.same(m.f.Sync(m.ctx()), 0)
-		for _, n := range m.all((*node).file) {
-			n.past = [][]byte{slices.Clone(n.data)}
-		}
-		m.durable = true
+		m.synced()
 		return
 	}
 	m.note("fsync %d", n.ino)
@@ -606,9 +600,23 @@ func (m *model) step() {
 		}
 		m.keep(m.durable)
 	}
-	if m.rng.IntN(10) == 0 {
+	switch n := m.rng.IntN(100); {
+	case n < 10:
 		time.Sleep(time.Duration(m.rng.IntN(1000)) * time.Millisecond)
+	case n == 10 && m.states != nil:
+		m.note("rest")
+		time.Sleep(3 * time.Second)
+		m.synced()
+		m.keep(true)
 	}
+}
+
+// synced notes that all files are durable as they are.
+func (m *model) synced() {
+	for _, n := range m.all((*node).file) {
+		n.past = [][]byte{slices.Clone(n.data)}
+	}
+	m.durable = true
 }
 
 func (m *model) open() {
@@ -691,15 +699,16 @@ func (m *model) text() string {
 	return strings.Join(text, "\n")
 }
 
-// accept compares a file with its past, page by page, and takes over what is there.
+// accept compares a file with what it was since it was durable, in size and page by page, and
+// takes over what is there.
 func (m *model) accept(n *node) {
 	a, err := m.c.Attr(n.ino)
 	m.same(err, 0)
 	if len(n.past) == 0 {
 		n.past = [][]byte{nil}
 	}
-	if a.Size != 0 && !slices.ContainsFunc(n.past, func(p []byte) bool { return int64(len(p)) == a.Size }) {
-		m.fatal("file %d has %d bytes after a crash, which it never had", n.ino, a.Size)
+	if !slices.ContainsFunc(n.past, func(p []byte) bool { return int64(len(p)) == a.Size }) {
+		m.fatal("file %d has %d bytes after a crash, which it has not had since it was synced", n.ino, a.Size)
 	}
 	got := make([]byte, a.Size)
 	k, err := m.c.Read(m.ctx(), n.ino, got, 0)
@@ -751,9 +760,7 @@ func runModel(t *testing.T, seed uint64, steps, most int, crashes bool) {
 			m.open()
 			m.compare()
 			if crashes {
-				for _, n := range m.all((*node).file) {
-					n.past = [][]byte{slices.Clone(n.data)}
-				}
+				m.synced()
 				m.keep(true)
 			}
 		}
