@@ -174,7 +174,7 @@ func (f *fileMounts) serveVisit(ctx context.Context, conn net.Conn, visit *stay,
 		}
 	})
 	if !strings.Contains(o.Name, "@") {
-		o.Versions = f.versions(o.Name, visit.rec)
+		o.Versions = f.versions(o.Name, visit.open)
 	}
 	return fuse.Serve(ctx, visit.tenant.(*fs.FS), conn, o)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
+	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -167,7 +168,7 @@ func (f *fileMounts) attach(ctx context.Context, m *fileMount) (*mounted, error)
 		if strings.Contains(m.Name, "@") {
 			o.ReadOnly = true
 		} else {
-			o.Versions = f.versions(m.Name, stay.rec)
+			o.Versions = f.versions(m.Name, stay.open)
 		}
 		mount, err = fuse.New(files, m.Dir, o)
 	}
@@ -191,18 +192,25 @@ func clearDir(dir string) error {
 }
 
 // versions shows the versions of a file system in its mount.
-func (f *fileMounts) versions(name string, rec catalog.Medium) *fuse.Versions {
-	v := f.s.volumes
+func (f *fileMounts) versions(name string, o *openVolume) *fuse.Versions {
 	return &fuse.Versions{
-		List: func(ctx context.Context) (list []fuse.Version, err error) {
-			peeks := 1
-			for _, x := range v.listed(ctx, rec, &peeks) {
-				list = append(list, fuse.Version{Name: versionLabel(x), Time: x.Time})
+		List: func() (list []string) {
+			for _, x := range visible(o.state()) {
+				list = append(list, versionLabel(x))
 			}
-			return list, nil
+			return list
 		},
-		Open: func(ctx context.Context, version string) (*fs.FS, func(), error) {
-			stay, err := v.visit(ctx, catalog.KindFS, name+"@"+version)
+		Find: func(version string) (uint64, error) {
+			spec, err := medium.ParseSpec(version)
+			if err != nil {
+				return 0, err
+			}
+			st := o.state()
+			x, err := st.Resolve(spec)
+			return x.Number, err
+		},
+		Open: func(ctx context.Context, number uint64) (*fs.FS, func(), error) {
+			stay, err := f.s.volumes.visit(ctx, catalog.KindFS, fmt.Sprint(name, "@", number))
 			if err != nil {
 				return nil, nil, err
 			}

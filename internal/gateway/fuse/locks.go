@@ -30,6 +30,7 @@ func lockOf(in *gofuse.LkIn) fs.Lock {
 // GetLk answers GETLK.
 func (r *raw) GetLk(_ <-chan struct{}, in *gofuse.LkIn, out *gofuse.LkOut) gofuse.Status {
 	r = r.of(&in.NodeId)
+	defer r.done()
 	l := r.c.LockedBy(r.node(in.NodeId), lockOf(in))
 	out.Lk = gofuse.FileLock{Start: uint64(l.From), End: uint64(l.To), Typ: unix.F_UNLCK, Pid: l.PID}
 	switch l.Kind {
@@ -44,18 +45,21 @@ func (r *raw) GetLk(_ <-chan struct{}, in *gofuse.LkIn, out *gofuse.LkOut) gofus
 // SetLk answers SETLK.
 func (r *raw) SetLk(_ <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
 	r = r.of(&in.NodeId)
+	defer r.done()
 	return status(r.c.Lock(r.ctx(), r.node(in.NodeId), lockOf(in), nil))
 }
 
 // SetLkw answers SETLKW. It waits for as long as the program does.
 func (r *raw) SetLkw(cancel <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
 	r = r.of(&in.NodeId)
+	defer r.done()
 	return status(r.c.Lock(r.life, r.node(in.NodeId), lockOf(in), cancel))
 }
 
 // unlock gives back what a program has locked in a file that it closes.
 func (r *raw) unlock(node, owner uint64) gofuse.Status {
 	r = r.of(&node)
+	defer r.done()
 	return status(r.c.Lock(r.ctx(), r.node(node), fs.Lock{Owner: owner, To: math.MaxInt64}, nil))
 }
 
@@ -63,6 +67,7 @@ func (r *raw) unlock(node, owner uint64) gofuse.Status {
 // (FLUSH), but not of locks that belong to an open file.
 func (r *raw) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 	r = r.of(&in.NodeId)
+	defer r.done()
 	r.c.Unlock(r.node(in.NodeId), in.Fh)
 }
 

@@ -94,21 +94,7 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 		close(m.done)
 	})
 	m.wg.Go(r.tell)
-	m.wg.Go(func() {
-		tick := time.NewTicker(o.Timeout)
-		defer tick.Stop()
-		for {
-			select {
-			case <-m.ctx.Done():
-				return
-			case <-tick.C:
-				r.renew(m.ctx, o.Timeout)
-				if r.past != nil {
-					r.past.tidy(false)
-				}
-			}
-		}
-	})
+	m.wg.Go(func() { r.tend(o.Timeout) })
 	if err := server.WaitMount(); err != nil {
 		return nil, errors.Join(fmt.Errorf("mount %s: %v: %w", dir, err, atoll.ErrUnavailable), m.Unmount(true))
 	}
@@ -505,10 +491,28 @@ type raw struct {
 	life    context.Context // of the mount
 	files   atomic.Uint64   // opened so far
 
-	past  *past  // nil if there is no directory of versions
-	base  uint64 // of node ids, for a version; so are the next
-	leave func()
-	idle  bool
+	past *past  // nil if there is no directory of versions
+	base uint64 // of node ids, for a version
+	slot *slot  // nil but for a version
+}
+
+// tend renews the context of requests and closes idle versions, until the mount ends.
+func (r *raw) tend(timeout time.Duration) {
+	renew, tidy := time.NewTicker(timeout), time.NewTicker(tidyEvery)
+	defer renew.Stop()
+	defer tidy.Stop()
+	for {
+		select {
+		case <-r.life.Done():
+			return
+		case <-renew.C:
+			r.renew(r.life, timeout)
+		case <-tidy.C:
+			if r.past != nil {
+				r.past.tidy(false)
+			}
+		}
+	}
 }
 
 // renew replaces the context of requests by one that ends later: a request has
@@ -517,9 +521,6 @@ func (r *raw) renew(ctx context.Context, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, 2*timeout)
 	context.AfterFunc(ctx, cancel)
 	r.now.Store(&ctx)
-	if r.past != nil {
-		r.past.renew(&ctx)
-	}
 }
 
 func (r *raw) ctx() context.Context { return *r.now.Load() }

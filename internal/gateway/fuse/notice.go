@@ -106,7 +106,7 @@ func (r *raw) tell() {
 		case <-r.life.Done():
 			return
 		case <-tick.C:
-			if r.past != nil && r.past.forget() {
+			if r.past != nil && r.past.read.Swap(false) {
 				r.server.InodeNotify(hallID, 0, 0)
 			}
 		case n := <-r.notices.queue:

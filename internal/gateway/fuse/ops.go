@@ -48,6 +48,9 @@ func (r *raw) entry(a *fs.Attr, out *gofuse.EntryOut) {
 	out.EntryValid, out.AttrValid = r.valid, r.valid
 	fill(a, &out.Attr)
 	out.Ino |= r.base
+	if r.slot != nil {
+		r.slot.known.Add(1)
+	}
 }
 
 // String names the file system.
@@ -62,6 +65,7 @@ func (r *raw) Lookup(_ <-chan struct{}, h *gofuse.InHeader, name string, out *go
 		return r.lookupVersion(name, out)
 	}
 	r = r.of(&h.NodeId)
+	defer r.done()
 	dir, since := r.node(h.NodeId), r.heard()
 	a, err := r.c.Lookup(dir, name)
 	if err == nil {
@@ -75,10 +79,10 @@ func (r *raw) Lookup(_ <-chan struct{}, h *gofuse.InHeader, name string, out *go
 
 // Forget answers FORGET.
 func (r *raw) Forget(node, n uint64) {
-	if node == hallID {
+	if node >= hallID && r.past != nil {
+		r.past.forgotten(node, n)
 		return
 	}
-	r = r.of(&node)
 	r.c.Forget(r.node(node), n)
 }
 
@@ -90,6 +94,7 @@ func (r *raw) GetAttr(_ <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.AttrO
 		return gofuse.OK
 	}
 	r = r.of(&in.NodeId)
+	defer r.done()
 	a, err := r.c.Attr(r.node(in.NodeId))
 	if err != nil {
 		return status(err)
@@ -106,6 +111,7 @@ func (r *raw) SetAttr(_ <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrO
 		return gofuse.EROFS
 	}
 	r = r.of(&in.NodeId)
+	defer r.done()
 	var s fs.Set
 	now := time.Now().UnixNano()
 	for _, x := range [...]struct{ bit, field uint32 }{
@@ -142,6 +148,7 @@ func (r *raw) make(h *gofuse.InHeader, name string, m fs.Make, out *gofuse.Entry
 		return gofuse.EROFS
 	}
 	r = r.of(&h.NodeId)
+	defer r.done()
 	m.UID, m.GID = h.Uid, h.Gid
 	a, err := r.c.Make(r.node(h.NodeId), name, m)
 	if err != nil {
@@ -180,6 +187,7 @@ func (r *raw) Create(_ <-chan struct{}, in *gofuse.CreateIn, name string, out *g
 // Tmpfile answers TMPFILE.
 func (r *raw) Tmpfile(_ <-chan struct{}, in *gofuse.CreateIn, out *gofuse.CreateOut) gofuse.Status {
 	r = r.of(&in.NodeId)
+	defer r.done()
 	out.OpenFlags, out.Fh = r.opened()
 	a, err := r.c.Temp(r.node(in.NodeId), fs.Make{Mode: in.Mode & 0o7777, Umask: in.Umask, UID: in.Uid, GID: in.Gid})
 	if err != nil {
@@ -192,6 +200,7 @@ func (r *raw) Tmpfile(_ <-chan struct{}, in *gofuse.CreateIn, out *gofuse.Create
 // Readlink answers READLINK.
 func (r *raw) Readlink(_ <-chan struct{}, h *gofuse.InHeader) ([]byte, gofuse.Status) {
 	r = r.of(&h.NodeId)
+	defer r.done()
 	s, err := r.c.Readlink(r.node(h.NodeId))
 	return []byte(s), status(err)
 }
@@ -199,7 +208,10 @@ func (r *raw) Readlink(_ <-chan struct{}, h *gofuse.InHeader) ([]byte, gofuse.St
 // Link answers LINK.
 func (r *raw) Link(_ <-chan struct{}, in *gofuse.LinkIn, name string, out *gofuse.EntryOut) gofuse.Status {
 	to := r.of(&in.NodeId)
-	if r = r.of(&in.Oldnodeid); r != to {
+	defer to.done()
+	r = r.of(&in.Oldnodeid)
+	defer r.done()
+	if r != to {
 		return gofuse.EXDEV
 	}
 	a, err := r.c.Link(r.node(in.Oldnodeid), r.node(in.NodeId), name)
@@ -213,13 +225,18 @@ func (r *raw) Link(_ <-chan struct{}, in *gofuse.LinkIn, name string, out *gofus
 // Unlink answers UNLINK.
 func (r *raw) Unlink(_ <-chan struct{}, h *gofuse.InHeader, name string) gofuse.Status {
 	r = r.of(&h.NodeId)
+	defer r.done()
 	r.notices.names.take(r.node(h.NodeId), name)
 	return status(r.c.Unlink(r.node(h.NodeId), name))
 }
 
 // Rmdir answers RMDIR.
 func (r *raw) Rmdir(_ <-chan struct{}, h *gofuse.InHeader, name string) gofuse.Status {
+	if h.NodeId == hallID {
+		return gofuse.EROFS
+	}
 	r = r.of(&h.NodeId)
+	defer r.done()
 	r.notices.names.take(r.node(h.NodeId), name)
 	return status(r.c.Rmdir(r.node(h.NodeId), name))
 }
@@ -227,7 +244,10 @@ func (r *raw) Rmdir(_ <-chan struct{}, h *gofuse.InHeader, name string) gofuse.S
 // Rename answers RENAME and RENAME2.
 func (r *raw) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newName string) gofuse.Status {
 	to := r.of(&in.Newdir)
-	if r = r.of(&in.NodeId); r != to {
+	defer to.done()
+	r = r.of(&in.NodeId)
+	defer r.done()
+	if r != to {
 		return gofuse.EXDEV
 	}
 	r.notices.names.take(r.node(in.NodeId), oldName)
@@ -274,6 +294,7 @@ func (r *raw) Flush(_ <-chan struct{}, in *gofuse.FlushIn) gofuse.Status {
 // Read answers READ.
 func (r *raw) Read(_ <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status) {
 	r = r.of(&in.NodeId)
+	defer r.done()
 	read := r.c.Read
 	if in.Flags&syscall.O_NOATIME != 0 {
 		read = r.c.Peek
@@ -303,6 +324,7 @@ func (r readResult) Bytes(p []byte) ([]byte, gofuse.Status) {
 // Writev answers WRITE.
 func (r *raw) Writev(_ <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) {
 	r = r.of(&in.NodeId)
+	defer r.done()
 	if in.Flags&(syscall.O_APPEND|syscall.O_DIRECT) == syscall.O_APPEND && in.WriteFlags&gofuse.WRITE_CACHE == 0 && r.c.Shared() {
 		return r.append(in, data)
 	}
@@ -348,6 +370,7 @@ func (r *raw) append(in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) 
 // Fsync answers FSYNC.
 func (r *raw) Fsync(_ <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {
 	r = r.of(&in.NodeId)
+	defer r.done()
 	return status(r.c.Fsync(r.ctx(), r.node(in.NodeId)))
 }
 
@@ -380,6 +403,7 @@ func (r *raw) demote(ino uint64, who *gofuse.InHeader) error {
 // Fallocate answers FALLOCATE.
 func (r *raw) Fallocate(_ <-chan struct{}, in *gofuse.FallocateIn) gofuse.Status {
 	r = r.of(&in.NodeId)
+	defer r.done()
 	if err := r.demote(r.node(in.NodeId), &in.InHeader); err != nil {
 		return status(err)
 	}
@@ -393,6 +417,7 @@ func (r *raw) Lseek(_ <-chan struct{}, in *gofuse.LseekIn, out *gofuse.LseekOut)
 		return gofuse.EINVAL
 	}
 	r = r.of(&in.NodeId)
+	defer r.done()
 	at, err := r.c.Seek(r.node(in.NodeId), int64(in.Offset), in.Whence == seekHole)
 	out.Offset = uint64(at)
 	return status(err)
@@ -402,7 +427,10 @@ func (r *raw) Lseek(_ <-chan struct{}, in *gofuse.LseekIn, out *gofuse.LseekOut)
 func (r *raw) CopyFileRange(_ <-chan struct{}, in *gofuse.CopyFileRangeIn) (uint32, gofuse.Status) {
 	const most = 64 << 20 // at once
 	to := r.of(&in.NodeIdOut)
-	if r = r.of(&in.NodeId); r != to {
+	defer to.done()
+	r = r.of(&in.NodeId)
+	defer r.done()
+	if r != to {
 		return 0, gofuse.EXDEV // the kernel reads and writes then
 	}
 	if err := r.demote(r.node(in.NodeIdOut), &in.InHeader); err != nil {
@@ -429,6 +457,7 @@ func (r *raw) ReadDir(_ <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntry
 		return r.readHall(in.Offset, out.AddDirEntry)
 	}
 	r = r.of(&in.NodeId)
+	defer r.done()
 	return status(r.c.ReadDir(r.node(in.NodeId), in.Offset, func(e *fs.Entry) bool {
 		return out.AddDirEntry(gofuse.DirEntry{Name: e.Name, Ino: e.Ino, Mode: e.Mode, Off: e.Cookie})
 	}))
@@ -441,6 +470,7 @@ func (r *raw) ReadDirPlus(_ <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirE
 		return r.readHall(in.Offset, func(e gofuse.DirEntry) bool { return out.AddDirLookupEntry(e) != nil })
 	}
 	r = r.of(&in.NodeId)
+	defer r.done()
 	dir, since := r.node(in.NodeId), r.heard()
 	add := func(e *fs.Entry, a *fs.Attr) bool {
 		o := out.AddDirLookupEntry(gofuse.DirEntry{Name: e.Name, Ino: e.Ino, Mode: e.Mode, Off: e.Cookie})
@@ -472,6 +502,7 @@ func (r *raw) GetXAttr(_ <-chan struct{}, h *gofuse.InHeader, name string, dest 
 		return 0, gofuse.ENODATA
 	}
 	r = r.of(&h.NodeId)
+	defer r.done()
 	v, err := r.c.GetXattr(r.node(h.NodeId), name)
 	if err != nil {
 		return 0, status(err)
@@ -488,6 +519,7 @@ func (r *raw) ListXAttr(_ <-chan struct{}, h *gofuse.InHeader, dest []byte) (uin
 		return 0, gofuse.OK
 	}
 	r = r.of(&h.NodeId)
+	defer r.done()
 	names, err := r.c.ListXattr(r.node(h.NodeId))
 	if err != nil {
 		return 0, status(err)
@@ -505,6 +537,7 @@ func (r *raw) ListXAttr(_ <-chan struct{}, h *gofuse.InHeader, dest []byte) (uin
 // SetXAttr answers SETXATTR.
 func (r *raw) SetXAttr(_ <-chan struct{}, in *gofuse.SetXAttrIn, name string, data []byte) gofuse.Status {
 	r = r.of(&in.NodeId)
+	defer r.done()
 	flags := in.Flags
 	if r.server.KernelSettings().Flags64()&gofuse.CAP_SETXATTR_EXT != 0 && in.SetXAttrFlags&gofuse.SETXATTR_ACL_KILL_SGID != 0 {
 		flags |= fs.XattrKillGroup
@@ -515,5 +548,6 @@ func (r *raw) SetXAttr(_ <-chan struct{}, in *gofuse.SetXAttrIn, name string, da
 // RemoveXAttr answers REMOVEXATTR.
 func (r *raw) RemoveXAttr(_ <-chan struct{}, h *gofuse.InHeader, name string) gofuse.Status {
 	r = r.of(&h.NodeId)
+	defer r.done()
 	return status(r.c.RemoveXattr(r.node(h.NodeId), name))
 }

@@ -2,12 +2,15 @@ package fuse
 
 import (
 	"context"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -15,17 +18,14 @@ import (
 // not listed, so that nobody copies or removes the past by mistake.
 const VersionsDir = ".versions"
 
-// Version is a version as its directory shows it.
-type Version struct {
-	Name string
-	Time time.Time
-}
-
 // Versions give a mount the past of its file system.
 type Versions struct {
-	List func(ctx context.Context) ([]Version, error)
+	// List returns their names.
+	List func() []string
+	// Find returns the number of the version that a name means now. It is to be quick.
+	Find func(name string) (uint64, error)
 	// Open opens a version; leave tells that it is not needed any more.
-	Open func(ctx context.Context, name string) (f *fs.FS, leave func(), err error)
+	Open func(ctx context.Context, number uint64) (f *fs.FS, leave func(), err error)
 }
 
 // A node id is the inode's number, and from slotShift on who has it: 0 is the file
@@ -34,81 +34,155 @@ const (
 	slotShift = 48
 	hallSlot  = 1
 	hallID    = hallSlot << slotShift
+	slotsMost = 1<<(64-slotShift) - 1
+)
+
+const (
+	// openMost is how many versions a mount has open, unless requests run in more.
+	openMost = 4
+	// tidyEvery is how often those are closed that were not used since the last time.
+	tidyEvery = 15 * time.Second
 )
 
 // past is the versions that someone looks into.
 type past struct {
 	Versions
-	read  bool // the directory was read: the kernel keeps what it says
+	read  atomic.Bool // the directory was read: the kernel keeps what it says
 	mu    sync.Mutex
-	next  uint64
-	slots map[uint64]*raw
-	names map[string]*raw
+	slots map[uint64]*slot
+	names map[label]*slot
+	open  []*slot // the one that was used last is the last
+}
+
+// label is a version under one of its names: the kernel wants a directory to have only one.
+type label struct {
+	name   string
+	number uint64
+}
+
+// slot is a version of which the kernel knows. As nothing changes there, it may be closed and
+// opened again unnoticed.
+type slot struct {
+	label
+	no    uint64
+	known atomic.Int64 // nodes that the kernel was told and has not forgotten
+	users atomic.Int64 // requests that run
+
+	// Guarded by past.mu.
+	raw   *raw // nil while it is closed
+	leave func()
+	idle  bool
 }
 
 func newPast(v Versions) *past {
-	return &past{Versions: v, next: hallSlot + 1, slots: map[uint64]*raw{}, names: map[string]*raw{}}
+	return &past{Versions: v, slots: map[uint64]*slot{}, names: map[label]*slot{}}
 }
 
-// of returns who has a node, and takes that out of its id. A node that nobody has
-// becomes 0, which no inode is.
+// of returns who has a node, and takes that out of its id; done is to be called after the request.
+// A node that nobody has, or whose version is gone, becomes 0, which no inode is.
 func (r *raw) of(id *uint64) *raw {
-	slot := *id >> slotShift
-	if slot == 0 || r.past == nil {
+	no := *id >> slotShift
+	if no == 0 || r.past == nil {
 		return r
 	}
 	*id &= 1<<slotShift - 1
 	r.past.mu.Lock()
 	defer r.past.mu.Unlock()
-	if v := r.past.slots[slot]; v != nil {
-		return v
+	if s := r.past.slots[no]; s != nil {
+		v, err := r.use(s)
+		if err == nil {
+			return v
+		}
+		r.notices.log.Debug("version not opened again", "ver", s.number, "err", err)
 	}
 	*id = 0
 	return r
 }
 
-// version returns the file system of a version.
+// done ends a request that has called of.
+func (r *raw) done() {
+	if r.slot != nil {
+		r.slot.users.Add(-1)
+	}
+}
+
+// version is of for the root of the version that a name means now.
 func (r *raw) version(name string) (*raw, error) {
 	p := r.past
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if v := p.names[name]; v != nil {
-		v.idle = false
-		return v, nil
-	}
-	f, leave, err := p.Open(r.ctx(), name)
+	number, err := p.Find(name)
 	if err != nil {
 		return nil, err
 	}
-	v := &raw{RawFileSystem: r.RawFileSystem, server: r.server, root: r.root, valid: validity, base: p.next << slotShift, leave: leave, asks: r.asks, notices: r.notices, life: r.life}
-	v.now.Store(r.now.Load())
-	v.c = f.Attach(fs.ClientOptions{Hold: true})
-	p.slots[p.next], p.names[name] = v, v
-	p.next++
-	return v, nil
-}
-
-// tidy closes the versions that the kernel has forgotten since the last call, or all.
-func (p *past) tidy(all bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for name, v := range p.names {
-		if all || v.idle && !v.c.Holds() {
-			v.c.Close()
-			v.leave()
-			delete(p.names, name)
-			delete(p.slots, v.base>>slotShift)
+	s := p.names[label{name, number}]
+	if s == nil {
+		s = &slot{label: label{name, number}, no: hallSlot + 1}
+		for p.slots[s.no] != nil {
+			s.no++
 		}
-		v.idle = true
+		if s.no > slotsMost {
+			return nil, atoll.ErrBusy
+		}
+		p.slots[s.no], p.names[s.label] = s, s
+	}
+	return r.use(s)
+}
+
+// use begins a request in a version, and opens that if need be; past.mu is held.
+func (r *raw) use(s *slot) (*raw, error) {
+	p := r.past
+	if s.raw == nil {
+		p.close(func(*slot) bool { return len(p.open) >= openMost })
+		f, leave, err := p.Open(r.ctx(), s.number)
+		if err != nil {
+			return nil, err
+		}
+		s.leave, s.raw = leave, &raw{
+			RawFileSystem: r.RawFileSystem, server: r.server, f: f, c: f.Attach(fs.ClientOptions{}), root: r.root,
+			valid: validity, base: s.no << slotShift, slot: s, asks: r.asks, notices: r.notices, life: r.life,
+		}
+	}
+	p.open = append(slices.DeleteFunc(p.open, func(o *slot) bool { return o == s }), s)
+	s.idle = false
+	s.users.Add(1)
+	s.raw.now.Store(r.now.Load())
+	return s.raw, nil
+}
+
+// close closes the versions that are due and in which no request runs, those first that were
+// not used for longest; p.mu is held.
+func (p *past) close(due func(*slot) bool) {
+	for _, s := range slices.Clone(p.open) {
+		if s.users.Load() == 0 && due(s) {
+			s.raw.c.Close()
+			s.leave()
+			s.raw, s.leave = nil, nil
+			p.open = slices.DeleteFunc(p.open, func(o *slot) bool { return o == s })
+		}
 	}
 }
 
-// renew gives the versions a new context too.
-func (p *past) renew(ctx *context.Context) {
+// tidy closes the versions that were not used since the last call, or all, and frees the slots of
+// those that the kernel has forgotten.
+func (p *past) tidy(all bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, v := range p.names {
-		v.now.Store(ctx)
+	p.close(func(s *slot) bool { return all || s.idle })
+	for _, s := range p.slots {
+		if s.idle = true; s.raw == nil && s.known.Load() == 0 {
+			delete(p.slots, s.no)
+			delete(p.names, s.label)
+		}
+	}
+}
+
+// forgotten notes that the kernel has forgotten a node of a version, n times.
+func (p *past) forgotten(node, n uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if s := p.slots[node>>slotShift]; s != nil {
+		s.known.Add(-int64(n))
 	}
 }
 
@@ -124,7 +198,8 @@ func lookupHall(out *gofuse.EntryOut) gofuse.Status {
 	return gofuse.OK
 }
 
-// lookupVersion finds a version in it. A name may come to mean another one.
+// lookupVersion finds a version in it. A name may come to mean another one, so the kernel
+// asks each time.
 func (r *raw) lookupVersion(name string, out *gofuse.EntryOut) gofuse.Status {
 	v, err := r.version(name)
 	if err != nil {
@@ -133,41 +208,24 @@ func (r *raw) lookupVersion(name string, out *gofuse.EntryOut) gofuse.Status {
 		}
 		return status(err)
 	}
+	defer v.done()
 	a, err := v.c.Walk(v.root, "")
 	if err != nil { // the directory that is mounted was not there yet
 		return gofuse.ENOENT
 	}
 	v.entry(&a, out)
-	out.EntryValid = 10
+	out.EntryValid = 0
 	return gofuse.OK
 }
 
 // readHall lists the versions.
 func (r *raw) readHall(offset uint64, add func(gofuse.DirEntry) bool) gofuse.Status {
-	list, err := r.past.List(r.ctx())
-	if err != nil {
-		return status(err)
-	}
-	r.past.mu.Lock()
-	r.past.read = true
-	r.past.mu.Unlock()
-	names := []string{".", ".."}
-	for _, v := range list {
-		names = append(names, v.Name)
-	}
+	r.past.read.Store(true)
+	names := append([]string{".", ".."}, r.past.List()...)
 	for i := int(min(offset, uint64(len(names)))); i < len(names); i++ {
 		if !add(gofuse.DirEntry{Name: names[i], Mode: syscall.S_IFDIR, Off: uint64(i) + 1}) {
 			break
 		}
 	}
 	return gofuse.OK
-}
-
-// forget tells whether the kernel is to forget what it read in the directory.
-func (p *past) forget() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	was := p.read
-	p.read = false
-	return was
 }

@@ -87,6 +87,10 @@ const (
 // Browsed tells whether who reads a directory is likely to want all attributes, too. A
 // very large one is often read for names alone, and attributes would fill memory.
 func (c *Client) Browsed(ino uint64) bool {
+	if c.f.enter() != nil {
+		return false
+	}
+	defer c.f.exit()
 	dir, err := c.f.get(ino)
 	if err != nil {
 		return false

@@ -4,6 +4,7 @@ package fstest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"testing"
@@ -59,6 +60,22 @@ func (v *Volume) Close() {
 			v.t.Error(err)
 		}
 	}
+}
+
+// Version opens a version to read, and returns it with what closes it.
+func (v *Volume) Version(ctx context.Context, number uint64) (*volume.Volume, func(context.Context) error, error) {
+	if err := v.Settled(ctx); err != nil {
+		return nil, nil, err
+	}
+	view, err := medium.OpenView(ctx, v.owner.Options(), v.med.Info().ID, medium.VersionSpec{Number: number})
+	if err != nil {
+		return nil, nil, err
+	}
+	vol, err := volume.OpenVersion(ctx, view, volume.Options{CacheBytes: 1 << 20})
+	if err != nil {
+		return nil, nil, errors.Join(err, view.Close(ctx))
+	}
+	return vol, func(ctx context.Context) error { return errors.Join(vol.Close(ctx), view.Close(ctx)) }, nil
 }
 
 // Clone closes the volume and goes on with a clone of one of its versions.
