@@ -246,7 +246,7 @@ func (c *Client) Make(parent uint64, name string, m Make) (Attr, error) {
 	if err != ErrNotExist || dir.gone() {
 		return Attr{}, err
 	}
-	if err := cmpErr(full, f.purse.pay(1)); err != nil {
+	if err := cmpErr(full, f.purse.pay(1)); err != nil && c != f.trash.c { // else nothing could be removed
 		return Attr{}, err
 	}
 	b := f.index.batch()
