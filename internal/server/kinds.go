@@ -83,16 +83,14 @@ func (v *volumeSet) openTenant(ctx context.Context, vol *volume.Volume, rec cata
 	older := v.s.cat.State().Cluster.Level < 2
 	switch rec.Kind {
 	case catalog.KindFS:
-		copies := int64(max(rec.Policy.Replicas, 1))
 		f, err := fs.Open(ctx, vol, fs.Options{
 			DirtyBytes: v.share(4, 16<<20), IndexBytes: v.share(8, 8<<20), Inodes: int(v.share(8, 8<<20) / fs.InodeBytes), Log: log,
 			Older: older,
 			Space: func() (total, free int64) {
-				total, free = v.s.room(copies)
-				if room != nil {
-					total, free = room.room(total, free)
+				if room == nil {
+					return v.s.holds(rec.Policy)
 				}
-				return total, free
+				return room.room(v.s.holds(room.policy()))
 			},
 		})
 		if err != nil {
@@ -109,6 +107,15 @@ func (v *volumeSet) openTenant(ctx context.Context, vol *volume.Volume, rec cata
 		return d, nil
 	}
 	return nil, fmt.Errorf("open %s %q: %w", kindName(rec.Kind), rec.Name, atoll.ErrUnsupported)
+}
+
+// holds is room for what is kept by a policy, once it is encoded if that says so.
+func (s *Server) holds(p catalog.Policy) (total, free int64) {
+	if !p.IsCoded() {
+		return s.room(int64(max(p.Replicas, 1)))
+	}
+	total, free = s.room(int64(p.Data + p.Parity))
+	return total * int64(p.Data), free * int64(p.Data)
 }
 
 // current returns the tenant, nil in a plain volume, and a channel that is closed

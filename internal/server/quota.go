@@ -48,8 +48,9 @@ const (
 // the last checkpoint counts in full, also where it replaced something; so before
 // anything is refused there is a checkpoint, which tells exactly.
 type allowance struct {
-	takes func() (exact, since int64) // as of the last checkpoint, and what was written since
-	sum   func(context.Context) error // makes a checkpoint
+	takes  func() (exact, since int64) // as of the last checkpoint, and what was written since
+	sum    func(context.Context) error // makes a checkpoint
+	policy func() catalog.Policy       // by which it is kept now
 
 	bound atomic.Bool   // there is a quota
 	left  atomic.Int64  // until it is counted anew
@@ -71,7 +72,8 @@ func newAllowance(o *openVolume, rec catalog.Medium) *allowance {
 	a := &allowance{
 		takes: func() (int64, int64) { return o.medium.Stats().Live, o.vol.Stats().LogBytes },
 		sum:   o.vol.Checkpoint, turn: make(chan struct{}, 1), told: -1,
-		name: rec.Name, own: quotaOf(rec),
+		policy: func() catalog.Policy { return o.medium.Info().Policy },
+		name:   rec.Name, own: quotaOf(rec),
 	}
 	a.bound.Store(a.own > 0)
 	return a

@@ -487,8 +487,15 @@ func (r *raw) ReadDirPlus(_ <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirE
 }
 
 // StatFs answers STATFS.
-func (r *raw) StatFs(_ <-chan struct{}, _ *gofuse.InHeader, out *gofuse.StatfsOut) gofuse.Status {
-	s := r.c.StatFS()
+func (r *raw) StatFs(_ <-chan struct{}, h *gofuse.InHeader, out *gofuse.StatfsOut) gofuse.Status {
+	ino := r.node(h.NodeId)
+	if ino >= hallID { // versions take the room of the present
+		ino = r.root
+	}
+	s, err := r.c.StatFS(ino)
+	if err != nil {
+		return status(err)
+	}
 	*out = gofuse.StatfsOut{
 		Blocks: uint64(s.Total / 4096), Bfree: uint64(s.Free / 4096), Bavail: uint64(s.Free / 4096),
 		Files: uint64(s.Files), Ffree: uint64(s.FreeNo), Bsize: 4096, Frsize: 4096, NameLen: fs.MaxName,

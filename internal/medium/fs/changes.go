@@ -91,6 +91,20 @@ func (in *inode) another(b *batch, dir uint64) {
 	}
 }
 
+// comeHome has a file belong to the directory of its only name again, now that the batch takes
+// its other one from a directory. Without eras nobody knows where that is.
+func (in *inode) comeHome(b *batch, left uint64) {
+	if b.ix.totals.era.Load() == 0 {
+		return
+	}
+	from, to := key1(keyNames, in.ino), key1(keyNames, in.ino+1)
+	b.note(b.ix.scan(from.one(), to.one(), func(k, _ []byte) (bool, error) {
+		in.rec.parent = beUint64(k[9:])
+		return in.rec.parent == left, nil
+	}))
+	in.single(b)
+}
+
 // single takes the names of a file back that has only one again.
 func (in *inode) single(b *batch) {
 	if in.rec.flags&flagLinked == 0 {

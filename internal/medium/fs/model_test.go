@@ -518,22 +518,38 @@ func (m *model) compare() {
 	}
 }
 
-// compareUsage: the root has all that there is below it.
+// compareUsage: the root has all that there is below it, and other directories that but for
+// files with several names.
 func (m *model) compareUsage() {
-	want := Usage{Dirs: -1}
-	for _, n := range m.all(func(*node) bool { return true }) {
-		if n.dir() {
-			want.Dirs++
-			continue
+	all := m.all(func(*node) bool { return true })
+	want := map[*node]Usage{}
+	for _, d := range m.all((*node).dir) {
+		for _, n := range d.kids {
+			for at := d; at != m.root && (n.dir() || n.nlink == 1); at = at.up {
+				want[at] = n.addTo(want[at])
+			}
 		}
-		want.Files++
-		want.Size += int64(len(n.data))
 	}
-	got, err := m.c.Usage(m.ctx(), Root)
-	m.same(err, 0)
-	if got.Bytes = 0; got != want {
-		m.fatal("below the root there are %+v, want %+v", got, want)
+	for _, n := range all[1:] {
+		want[m.root] = n.addTo(want[m.root])
 	}
+	for _, d := range m.all((*node).dir) {
+		got, err := m.c.Usage(m.ctx(), d.ino)
+		m.same(err, 0)
+		if got.Bytes = 0; got != want[d] {
+			m.fatal("below directory %d there are %+v, want %+v", d.ino, got, want[d])
+		}
+	}
+}
+
+func (n *node) addTo(u Usage) Usage {
+	if n.dir() {
+		u.Dirs++
+		return u
+	}
+	u.Files++
+	u.Size += int64(len(n.data))
+	return u
 }
 
 // compareHoles: outside of what Seek calls data all bytes are zero.

@@ -43,7 +43,7 @@ func (c *Client) Allocate(ctx context.Context, ino uint64, mode uint32, off, n i
 	if in.dead {
 		return ErrStale
 	}
-	if mode&PunchHole == 0 && n > c.StatFS().Free+in.rec.pages*pageSize {
+	if mode&PunchHole == 0 && n > f.space().Free+in.rec.pages*pageSize {
 		return ErrNoSpace // it could never be filled
 	}
 	old := in.size
@@ -172,9 +172,52 @@ type Space struct {
 	Files, FreeNo int64 // inodes
 }
 
-// StatFS returns how much room there is.
-func (c *Client) StatFS() Space {
+// StatFS returns how much room there is where an inode is: no more than the quotas of the
+// directories above leave, by totals that may be some seconds old.
+func (c *Client) StatFS(ino uint64) (Space, error) {
 	f := c.f
+	s := f.space()
+	if !f.quotas.any.Load() {
+		return s, nil
+	}
+	if err := f.enter(); err != nil {
+		return s, err
+	}
+	defer f.exit()
+	in, err := f.get(ino)
+	if err == ErrStale { // a directory that is mounted may be removed
+		return s, nil
+	}
+	if err != nil {
+		return s, err
+	}
+	in.mu.Lock()
+	dir := max(in.told.dir, Root)
+	if in.isDir() && !in.gone() {
+		dir = ino
+	}
+	f.release(in)
+	list, err := f.limits(dir, 0)
+	for _, l := range list {
+		if l.id&userBit != 0 {
+			continue
+		}
+		t, err := f.index.tally(l.id)
+		if err != nil {
+			return s, err
+		}
+		if l.Bytes > 0 {
+			s.Total, s.Free = min(s.Total, l.Bytes), min(s.Free, max(l.Bytes-t.all.Bytes, 0))
+		}
+		if l.Files > 0 {
+			s.Files, s.FreeNo = min(s.Files, l.Files), min(s.FreeNo, max(l.Files-t.all.Files-t.all.Dirs, 0))
+		}
+	}
+	return s, err
+}
+
+// space returns how much room the whole file system has.
+func (f *FS) space() Space {
 	s := Space{Total: f.vol.Size() - dataStart*pageSize, FreeNo: 1 << 40, Files: 1 << 40}
 	s.Free = s.Total
 	if f.opts.Space != nil {

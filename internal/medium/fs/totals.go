@@ -129,7 +129,7 @@ type counted struct {
 }
 
 // counts returns how an inode counts with its record as it is. A file with several names
-// belongs to no directory but the root; so does one that had them, until it is moved.
+// belongs to no directory but the root; so does one that had them in format 1, until it is moved.
 func (in *inode) counts() counted {
 	r := &in.rec
 	switch {

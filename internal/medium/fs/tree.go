@@ -551,6 +551,9 @@ func (f *FS) unname(in, dir *inode, b *batch) error {
 		in.rec.nlink--
 		in.names(b, dir.ino, -1)
 	}
+	if in.rec.nlink == 1 {
+		in.comeHome(b, dir.ino)
+	}
 	if in.rec.nlink > 0 {
 		in.put(b)
 		return nil
