@@ -84,8 +84,7 @@ func (v *volumeSet) openTenant(ctx context.Context, vol *volume.Volume, rec cata
 	switch rec.Kind {
 	case catalog.KindFS:
 		f, err := fs.Open(ctx, vol, fs.Options{
-			DirtyBytes: v.share(4, 16<<20), IndexBytes: v.share(8, 8<<20), Inodes: int(v.share(8, 8<<20) / fs.InodeBytes), Log: log,
-			Older: older,
+			Memory: v.files, Log: log, Older: older,
 			Space: func() (total, free int64) {
 				if room == nil {
 					return v.s.holds(rec.Policy)

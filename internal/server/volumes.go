@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/medium/volume"
 	"github.com/atollstore/atoll/internal/qos"
 )
@@ -64,8 +65,9 @@ type openVolume struct {
 type volumeSet struct {
 	s     *Server
 	cache *volume.Cache
-	// databases is what these use together.
+	// databases and files are what these and file systems use together.
 	databases *db.Memory
+	files     *fs.Memory
 	sweep     time.Duration // between tries to complete short copies
 	wg        sync.WaitGroup
 
@@ -93,6 +95,7 @@ var _ nbd.Exports = (*volumeSet)(nil)
 
 func newVolumeSet(s *Server) *volumeSet {
 	v := &volumeSet{s: s, cache: volume.NewCache(s.cfg.Memory / 2), databases: db.NewMemory(s.cfg.Memory * 3 / 8), sweep: 10 * time.Second}
+	v.files = fs.NewMemory(s.cfg.Memory * 3 / 8)
 	if s.opts.Demo {
 		v.sweep = time.Second
 	}
@@ -329,10 +332,10 @@ func (v *volumeSet) remove(o *openVolume) {
 }
 
 // share is what a volume may use of the memory set aside for all of them: the
-// part-th part of --memory, divided among the open volumes (two at least).
+// part-th part of --memory, divided among the open volumes and versions (two at least).
 func (v *volumeSet) share(part, least int64) int64 {
 	v.mu.Lock()
-	n := int64(max(2, len(v.mu.open)))
+	n := int64(max(2, len(v.mu.open)+len(v.mu.views)))
 	v.mu.Unlock()
 	return max(least, v.s.cfg.Memory/part/n)
 }
@@ -525,5 +528,6 @@ func (v *volumeSet) close() error {
 	wg.Wait()
 	v.wg.Wait()
 	v.databases.Close()
+	v.files.Close()
 	return nil
 }

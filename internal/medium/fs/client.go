@@ -260,7 +260,10 @@ func (c *Client) Write(ctx context.Context, ino uint64, p []byte, off int64, kil
 	defer c.f.exit()
 
 	f := c.f
-	if err := f.dirty.wait(ctx, f.opts.DirtyBytes, &f.purse); err != nil {
+	if f.opts.ReadOnly {
+		return ErrReadOnly
+	}
+	if err := f.dirty.wait(ctx, &f.purse); err != nil {
 		return err
 	}
 	in, err := f.regular(ino)

@@ -466,8 +466,8 @@ func (in *inode) token(ctx context.Context) error {
 
 // wait blocks a writer while too much is in memory; ErrNoSpace if it stays there for
 // want of room.
-func (d *dirtyList) wait(ctx context.Context, most int64, p *purse) error {
-	for d.bytes.Load() > most {
+func (d *dirtyList) wait(ctx context.Context, p *purse) error {
+	for d.bytes.Load() > d.bytes.most() {
 		if p.refused() {
 			return ErrNoSpace
 		}
@@ -475,7 +475,7 @@ func (d *dirtyList) wait(ctx context.Context, most int64, p *purse) error {
 		d.mu.Lock()
 		c := d.room
 		d.mu.Unlock()
-		if d.bytes.Load() <= most {
+		if d.bytes.Load() <= d.bytes.most() {
 			return nil
 		}
 		select {

@@ -18,15 +18,11 @@ import (
 type Options struct {
 	// ReadOnly is for versions: nothing is changed, not even to mend.
 	ReadOnly bool
-	// DirtyBytes bounds the data in memory that are not in the volume yet (256 MiB).
-	DirtyBytes int64
+	// Memory is shared by the file systems of a process; nil gives this one its own (384 MiB).
+	Memory *Memory
 	// WriteDelay is how long data may wait in memory when nobody syncs them, and then
 	// how long the index may (1 s).
 	WriteDelay time.Duration
-	// IndexBytes bounds the cache of the index (64 MiB).
-	IndexBytes int64
-	// Inodes bounds the inodes in memory that nobody uses (100,000).
-	Inodes int
 	// InlineBytes is the size up to which a file is kept in the index though nobody
 	// syncs it (2048).
 	InlineBytes int64
@@ -45,27 +41,16 @@ type Options struct {
 }
 
 func (o *Options) defaults() {
-	def := func(p *int64, v int64) {
-		if *p <= 0 {
-			*p = v
-		}
+	if o.InlineBytes <= 0 {
+		o.InlineBytes = 2048
 	}
-	def(&o.DirtyBytes, 256<<20)
-	def(&o.IndexBytes, 64<<20)
-	def(&o.InlineBytes, 2048)
 	if o.WriteDelay <= 0 {
 		o.WriteDelay = time.Second
-	}
-	if o.Inodes <= 0 {
-		o.Inodes = 100_000
 	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
 }
-
-// InodeBytes is about how much memory an inode takes.
-const InodeBytes = 768
 
 // FS is an open file system. All methods may be called concurrently.
 type FS struct {
@@ -73,6 +58,7 @@ type FS struct {
 	opts  Options
 	log   *slog.Logger
 	index *index
+	table int64        // bytes of its memtables
 	gate  sync.RWMutex // held for reading by whatever changes something
 	moves sync.Mutex   // held while a directory changes its parent
 
@@ -103,14 +89,20 @@ type FS struct {
 func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 	o.defaults()
 	o.ReadOnly = o.ReadOnly || vol.ReadOnly()
+	if o.Memory == nil {
+		o.Memory = NewMemory(384 << 20)
+		defer o.Memory.Close() // the index keeps a reference
+	}
 	f := &FS{vol: vol, opts: o, log: o.Log}
-	ix, err := openIndex(ctx, vol, o)
+	f.takeMemory()
+	ix, err := openIndex(ctx, vol, o, f.table)
 	if err != nil {
+		f.giveMemory()
 		return nil, fmt.Errorf("open file system: %w", err)
 	}
 	f.index = ix
 	f.ctx, f.cancel = context.WithCancel(context.Background())
-	f.inodes.init(o.Inodes)
+	f.inodes.init()
 	f.dirty.init()
 	f.reaper.init()
 	f.locks.files, f.locks.changed = map[uint64][]heldLock{}, make(chan struct{})
@@ -118,8 +110,10 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 	f.purse.space = o.Space
 	if err := errors.Join(f.load(ctx), f.loadQuotas(), f.loadTrash()); err != nil {
 		f.cancel()
+		f.giveMemory()
 		return nil, errors.Join(fmt.Errorf("open file system: %w", err), ix.Close(ctx))
 	}
+	f.wg.Go(f.trimmer)
 	if !o.ReadOnly {
 		for range writers {
 			f.wg.Go(f.writer)
@@ -320,7 +314,7 @@ func (f *FS) Close(ctx context.Context) error {
 	if !f.opts.ReadOnly && err == nil {
 		err = f.index.sync()
 	}
-	f.inodes.drop()
+	f.giveMemory()
 	if err = errors.Join(err, f.index.Close(ctx)); err != nil {
 		return fmt.Errorf("close file system: %w", err)
 	}
@@ -337,7 +331,7 @@ func (f *FS) Abort() {
 	f.cancel()
 	f.wg.Wait()
 	f.leave()
-	f.inodes.drop()
+	f.giveMemory()
 	if err := f.index.Close(context.Background()); err != nil {
 		f.log.Debug("index closed after the lease was lost", "err", err)
 	}

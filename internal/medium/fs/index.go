@@ -24,15 +24,10 @@ type index struct {
 	counts sync.Mutex // held by the batch that changes how many users pages have
 }
 
-// memTable is how many bytes of changes are collected in memory.
-const memTable = 32 << 20
-
-func openIndex(ctx context.Context, vol *volume.Volume, o Options) (*index, error) {
-	cache := pebble.NewCache(o.IndexBytes + 2*memTable) // it lends the memory of two of these
-	defer cache.Unref()
+func openIndex(ctx context.Context, vol *volume.Volume, o Options, table int64) (*index, error) {
 	po := &pebble.Options{
-		Cache: cache, Merger: merger(),
-		MemTableSize: memTable, MemTableStopWritesThreshold: 4,
+		Cache: o.Memory.blocks, Merger: merger(),
+		MemTableSize: uint64(table), MemTableStopWritesThreshold: 4,
 		L0CompactionThreshold: 2, L0StopWritesThreshold: 1000, LBaseMaxBytes: 64 << 20,
 	}
 	for i := range po.Levels {

@@ -277,15 +277,17 @@ type inodeCache struct {
 		sync.Mutex
 		m map[uint64]*inode
 	}
-	most int // in a shard before unused ones are dropped
+	held part // their number
 }
 
-func (c *inodeCache) init(most int) {
+func (c *inodeCache) init() {
 	for i := range c.shards {
 		c.shards[i].m = map[uint64]*inode{}
 	}
-	c.most = max(most/len(c.shards), 16)
 }
+
+// most returns how many a shard may have before unused ones are dropped.
+func (c *inodeCache) most() int { return max(int(c.held.most())/len(c.shards), 16) }
 
 // newInode returns an inode in memory, pinned and not known to anyone.
 func newInode(ino uint64) *inode {
@@ -317,8 +319,7 @@ func (f *FS) get(ino uint64) (*inode, error) {
 	in = newInode(ino)
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	f.inodes.evict(s.m)
-	s.m[ino] = in
+	f.inodes.enter(s.m, in)
 	s.Unlock()
 	err := f.read(in)
 	if err == nil {
@@ -326,7 +327,9 @@ func (f *FS) get(ino uint64) (*inode, error) {
 		return in, nil
 	}
 	s.Lock()
+	n := len(s.m)
 	delete(s.m, ino)
+	f.inodes.held.Add(int64(len(s.m) - n))
 	s.Unlock()
 	return nil, err
 }
@@ -339,23 +342,43 @@ func (c *inodeCache) add(in *inode) {
 	in.loaded.Store(true)
 	s := &c.shards[in.ino%64]
 	s.Lock()
-	c.evict(s.m)
-	s.m[in.ino] = in
+	c.enter(s.m, in)
 	s.Unlock()
 }
 
-// evict drops some inodes that nobody uses from a full shard.
-func (c *inodeCache) evict(m map[uint64]*inode) {
-	if len(m) < c.most {
+// enter puts an inode into its shard, which is locked, and makes room if that is full.
+func (c *inodeCache) enter(m map[uint64]*inode, in *inode) {
+	n := len(m)
+	if n >= c.most() {
+		evict(m, 8)
+	}
+	m[in.ino] = in
+	c.held.Add(int64(len(m) - n))
+}
+
+// trim drops what is too much.
+func (c *inodeCache) trim() {
+	if c.held.Load() <= c.held.most() {
 		return
 	}
-	n := 0
+	for i := range c.shards {
+		s := &c.shards[i]
+		s.Lock()
+		n := len(s.m)
+		evict(s.m, n-c.most())
+		c.held.Add(int64(len(s.m) - n))
+		s.Unlock()
+	}
+}
+
+// evict looks at n inodes of a shard, and drops those that nobody uses.
+func evict(m map[uint64]*inode, n int) {
 	for k, old := range m { // in no order: as good as any that costs nothing
+		if n--; n < 0 {
+			break
+		}
 		if old.pins.Load() == 0 {
 			delete(m, k)
-		}
-		if n++; n == 8 {
-			break
 		}
 	}
 }

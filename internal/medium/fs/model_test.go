@@ -637,7 +637,10 @@ func (m *model) synced() {
 
 func (m *model) open() {
 	var err error
-	m.f, err = Open(m.ctx(), m.v.Volume, Options{DirtyBytes: 4 << 20, Inodes: 10, InlineBytes: int64(m.rng.IntN(3)) * 1000, fewHashes: m.few})
+	memory := NewMemory(384 << 20)
+	defer memory.Close()
+	memory.dirty.most, memory.inodes.most = 4<<20, 10
+	m.f, err = Open(m.ctx(), m.v.Volume, Options{Memory: memory, InlineBytes: int64(m.rng.IntN(3)) * 1000, fewHashes: m.few})
 	no(m.t, err)
 	m.c = m.f.Attach(ClientOptions{Hold: m.rng.IntN(2) == 0})
 }

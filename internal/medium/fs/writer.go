@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -31,7 +30,7 @@ const (
 // dirtyList is the inodes with something that is not in the index yet, the oldest
 // first.
 type dirtyList struct {
-	bytes atomic.Int64 // of memory in segs
+	bytes part // of memory in segs
 	kick  chan struct{}
 	mu    sync.Mutex
 	queue []dirtyInode
@@ -109,7 +108,7 @@ func (f *FS) writer() {
 		case <-f.dirty.kick:
 		}
 		for f.ctx.Err() == nil {
-			all := f.dirty.bytes.Load() > f.opts.DirtyBytes/4
+			all := f.dirty.bytes.Load() > f.dirty.bytes.most()/4
 			list := f.dirty.take(time.Now().Add(-f.opts.WriteDelay), all)
 			if len(list) == 0 {
 				break

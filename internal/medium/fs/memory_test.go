@@ -1,0 +1,46 @@
+package fs
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+// A file system has what the others do not need, and gives it back when they do, or when it ends.
+func TestMemoryIsShared(t *testing.T) {
+	const inodes = 4096
+	m := NewMemory(inodes * inodeBytes * 6)
+	defer m.Close()
+	tables := m.tables
+	var all [2]*Client
+	for i := range all {
+		all[i] = fresh(t, Options{Memory: m, WriteDelay: time.Hour})
+	}
+	if a, b := all[0].f.table, all[1].f.table; a != tables/4 || b != a/2 {
+		t.Errorf("memtables of %d and %d bytes, from %d", a, b, tables)
+	}
+	for i, u := range all {
+		for k := range inodes + 500 {
+			made(t, u, Root, fmt.Sprint(k), modeReg, 0)
+		}
+		if n := u.f.inodes.held.Load(); i == 0 && n < inodes*3/4 {
+			t.Errorf("the only busy one has %d inodes of %d", n, inodes)
+		}
+		file := made(t, u, Root, "large", modeReg, 0)
+		for k := range int64(8) {
+			no(t, u.Write(t.Context(), file, make([]byte, 1<<20), k<<20, false))
+		}
+		if n := m.dirty.used.Load(); n > m.dirty.most*3/2+2<<20 {
+			t.Errorf("%d bytes wait in memory, of %d", n, m.dirty.most)
+		}
+	}
+	all[0].f.inodes.trim()
+	if n := m.inodes.used.Load(); n > inodes+64 {
+		t.Errorf("%d inodes are in memory, of %d", n, inodes)
+	}
+	no(t, all[0].f.Close(t.Context()))
+	all[1].f.Abort()
+	if a, b := m.inodes.used.Load(), m.dirty.used.Load(); a != 0 || b != 0 || m.tables != tables {
+		t.Errorf("%d inodes, %d bytes of data and %d of memtables were not given back", a, b, tables-m.tables)
+	}
+}
