@@ -14,7 +14,8 @@ import (
 
 // Check reads the whole index, as it is at one moment, and compares it with itself:
 // names with inodes, counts with what they count, and every page of the volume with
-// who has it. What it finds wrong is ErrCorrupt. Others go on meanwhile.
+// who has it. What it finds wrong is ErrCorrupt. Others go on meanwhile. It needs 16 bytes of
+// memory for each inode and each extent, and about 150 for a directory.
 func (f *FS) Check(ctx context.Context) error {
 	if err := f.enter(); err != nil {
 		return err
@@ -27,7 +28,7 @@ func (f *FS) Check(ctx context.Context) error {
 	defer snap.Close()
 	c := &checker{
 		f: f, ctx: ctx, snap: snap,
-		inodes: map[uint64]*checked{}, orphans: map[uint64]bool{}, sums: map[uint64]Usage{},
+		orphans: map[uint64]bool{}, large: map[uint64]*paged{}, places: map[place]int64{}, sums: map[uint64]Usage{},
 	}
 	for _, step := range []func() error{c.readOrphans, c.readInodes, c.readEntries, c.readExtents, c.readAttrs, c.readNames, c.compare, c.readTotals, c.readRoom} {
 		if err := step(); err != nil {
@@ -40,30 +41,61 @@ func (f *FS) Check(ctx context.Context) error {
 	return nil
 }
 
-// checked is what Check counts of an inode.
+// checked is what Check keeps of an inode.
 type checked struct {
-	kind            uint8
-	flags           uint8
-	nlink           uint32
-	parent          uint64
-	size, pages     int64
-	entries         int64
-	names, subdirs  uint32
-	found, children int64 // pages and entries
-	in              uint64
-	where           map[uint64]int64 // its names in directories, if it has or had several
+	ino         uint64
+	names       int32 // that it says it has, less those that were found
+	kind, flags uint8
 }
 
+func (in *checked) isDir() bool { return in.kind == modeDir>>12 }
+
+// checkedDir is what it keeps of a directory besides. The counts are as names is.
+type checkedDir struct {
+	ino, parent    uint64
+	entries, links int64
+}
+
+// paged is a file whose pages are counted.
+type paged struct{ size, pages, found int64 }
+
+// place is where a file has names.
+type place struct{ ino, dir uint64 }
+
 type checker struct {
-	f       *FS
-	ctx     context.Context
-	snap    *pebble.Snapshot
-	next    uint64
-	inodes  map[uint64]*checked
-	orphans map[uint64]bool
-	sums    map[uint64]Usage // what directories must have
-	runs    []run
-	bad     []string
+	f            *FS
+	ctx          context.Context
+	snap         *pebble.Snapshot
+	next         uint64
+	inodes       []checked // by number
+	dirs         []checkedDir
+	orphans      map[uint64]bool
+	large        map[uint64]*paged // files whose records do not have all their extents
+	places       map[place]int64   // names of files that have or had several
+	sums         map[uint64]Usage  // what directories and users must have
+	starts, ends []int64           // of extents in the volume
+	bad          []string
+}
+
+// inode and dir return nil if there is none.
+func (c *checker) inode(ino uint64) *checked {
+	if i, ok := slices.BinarySearchFunc(c.inodes, ino, func(in checked, ino uint64) int { return cmp.Compare(in.ino, ino) }); ok {
+		return &c.inodes[i]
+	}
+	return nil
+}
+
+func (c *checker) dir(ino uint64) *checkedDir {
+	if i, ok := slices.BinarySearchFunc(c.dirs, ino, func(d checkedDir, ino uint64) int { return cmp.Compare(d.ino, ino) }); ok {
+		return &c.dirs[i]
+	}
+	return nil
+}
+
+func (c *checker) sum(id uint64, u Usage, sign int64) {
+	sum := c.sums[id]
+	sum.add(u, sign)
+	c.sums[id] = sum
 }
 
 // most is how many findings are told.
@@ -120,28 +152,36 @@ func (c *checker) readInodes() error {
 		if ino >= c.next {
 			c.wrong("inode %d was not given out yet", ino)
 		}
-		in := &checked{
-			kind: uint8(r.mode >> 12), flags: r.flags, nlink: r.nlink, parent: r.parent,
-			size: r.size, pages: r.pages, entries: r.entries,
-		}
-		c.inodes[ino] = in
-		one := inode{ino: ino, rec: r}
-		if r.flags&flagInline != 0 {
-			one.inline = r.tail
-		}
-		if n := one.counts(); !c.orphans[ino] && n.dir != 0 {
-			sum := c.sums[n.dir]
-			sum.add(n.Usage, 1)
-			c.sums[n.dir] = sum
-			sum = c.sums[OfUser(n.uid)]
-			sum.add(n.Usage, 1)
-			c.sums[OfUser(n.uid)] = sum
-		}
-		if r.flags&flagExtents != 0 {
-			c.extents(ino, in, r.tail, 0)
-		}
+		c.readInode(ino, r)
 		return nil
 	})
+}
+
+func (c *checker) readInode(ino uint64, r record) {
+	in := checked{ino: ino, names: int32(r.nlink), kind: uint8(r.mode >> 12), flags: r.flags}
+	if in.isDir() {
+		in.names = 1
+		c.dirs = append(c.dirs, checkedDir{ino: ino, parent: r.parent, entries: r.entries, links: int64(r.nlink) - 2})
+	}
+	if ino == Root || c.orphans[ino] {
+		in.names = 0
+	}
+	c.inodes = append(c.inodes, in)
+	one := inode{ino: ino, rec: r}
+	if r.flags&flagInline != 0 {
+		one.inline = r.tail
+	}
+	if n := one.counts(); !c.orphans[ino] && n.dir != 0 {
+		c.sum(n.dir, n.Usage, 1)
+		c.sum(OfUser(n.uid), n.Usage, 1)
+	}
+	file := &paged{size: r.size, pages: r.pages}
+	if r.flags&flagExtents != 0 {
+		c.extents(ino, file, r.tail, 0)
+	}
+	if file.found != file.pages {
+		c.large[ino] = file
+	}
 }
 
 func (c *checker) readEntries() error {
@@ -152,9 +192,9 @@ func (c *checker) readEntries() error {
 			c.wrong("directory %d: %v", dir, err)
 			return nil
 		}
-		d, in := c.inodes[dir], c.inodes[e.ino]
+		d, in := c.dir(dir), c.inode(e.ino)
 		switch {
-		case d == nil || d.kind != modeDir>>12:
+		case d == nil:
 			c.wrong("%q is in %d, which is no directory", e.name, dir)
 			return nil
 		case in == nil:
@@ -165,17 +205,15 @@ func (c *checker) readEntries() error {
 		case cookie>>slotBits != c.f.cookie(e.name)>>slotBits:
 			c.wrong("%q in directory %d is not where it is looked for", e.name, dir)
 		}
-		d.children++
-		in.names++
-		in.in = dir
-		if in.flags&flagLinked != 0 && in.kind != modeDir>>12 {
-			if in.where == nil {
-				in.where = map[uint64]int64{}
+		d.entries--
+		in.names--
+		if in.isDir() {
+			d.links--
+			if parent := c.dir(e.ino).parent; parent != dir {
+				c.wrong("directory %d is in %d, not %d", e.ino, dir, parent)
 			}
-			in.where[dir]++
-		}
-		if in.kind == modeDir>>12 {
-			d.subdirs++
+		} else if in.flags&flagLinked != 0 {
+			c.places[place{e.ino, dir}]++
 		}
 		return nil
 	})
@@ -184,26 +222,29 @@ func (c *checker) readEntries() error {
 func (c *checker) readExtents() error {
 	return c.each(keyExtents, func(k, v []byte) error {
 		ino, no := beUint64(k[1:]), int64(beUint64(k[9:]))
-		in := c.inodes[ino]
-		if in == nil {
-			c.wrong("extents of inode %d, which is not there", ino)
-			return nil
+		if file := c.large[ino]; file != nil {
+			c.extents(ino, file, v, no*regionPages)
+		} else {
+			c.wrong("extents of inode %d, which is not there or has all its pages", ino)
 		}
-		c.extents(ino, in, v, no*regionPages)
 		return nil
 	})
 }
 
-func (c *checker) extents(ino uint64, in *checked, v []byte, base int64) {
+func (c *checker) extents(ino uint64, file *paged, v []byte, base int64) {
 	list, err := decodeExtents(v, base)
 	if err != nil {
 		c.wrong("inode %d: %v", ino, err)
 		return
 	}
 	for _, e := range list {
-		in.found += e.n
-		c.runs = append(c.runs, run{e.at, e.n})
-		if e.end() > (in.size+pageSize-1)/pageSize {
+		file.found += e.n
+		if n := len(c.ends); n > 0 && c.ends[n-1] == e.at { // files that were written together
+			c.ends[n-1] += e.n
+		} else {
+			c.starts, c.ends = append(c.starts, e.at), append(c.ends, e.at+e.n)
+		}
+		if e.end() > (file.size+pageSize-1)/pageSize {
 			c.wrong("inode %d has pages behind its end", ino)
 		}
 	}
@@ -211,7 +252,7 @@ func (c *checker) extents(ino uint64, in *checked, v []byte, base int64) {
 
 func (c *checker) readAttrs() error {
 	return c.each(keyAttr, func(k, _ []byte) error {
-		if in := c.inodes[beUint64(k[1:])]; in == nil || in.flags&flagXattrs == 0 {
+		if in := c.inode(beUint64(k[1:])); in == nil || in.flags&flagXattrs == 0 {
 			c.wrong("attribute %q of inode %d, which has none", k[9:], beUint64(k[1:]))
 		}
 		return nil
@@ -224,66 +265,64 @@ func (c *checker) readNames() error {
 		return nil
 	}
 	err := c.each(keyNames, func(k, v []byte) error {
-		ino, dir := beUint64(k[1:]), beUint64(k[9:])
+		at := place{beUint64(k[1:]), beUint64(k[9:])}
 		n, err := decodeCount(v)
-		if in := c.inodes[ino]; in == nil || in.where[dir] != n || n == 0 {
-			c.wrong("inode %d says that it has %d names in directory %d", ino, n, dir)
+		if c.places[at] != n || n == 0 {
+			c.wrong("inode %d says that it has %d names in directory %d", at.ino, n, at.dir)
 		} else {
-			delete(in.where, dir)
+			delete(c.places, at)
 		}
 		return err
 	})
-	for ino, in := range c.inodes {
-		for dir, n := range in.where {
-			c.wrong("inode %d has %d names in directory %d and does not know", ino, n, dir)
-		}
+	for at, n := range c.places {
+		c.wrong("inode %d has %d names in directory %d and does not know", at.ino, n, at.dir)
 	}
 	return err
 }
 
 // compare looks at what was counted.
 func (c *checker) compare() error {
-	for ino, in := range c.inodes {
-		if in.found != in.pages {
-			c.wrong("inode %d says %d pages and has %d", ino, in.pages, in.found)
-		}
-		if in.kind == modeDir>>12 {
-			c.compareDir(ino, in)
-		} else if in.names != in.nlink && !c.orphans[ino] {
-			c.wrong("inode %d says %d names and has %d", ino, in.nlink, in.names)
-		}
-		if c.orphans[ino] && in.names > 0 {
-			c.wrong("inode %d has a name and is to be deleted", ino)
+	for ino, file := range c.large {
+		if file.found != file.pages {
+			c.wrong("inode %d says %d pages and has %d", ino, file.pages, file.found)
 		}
 	}
-	if c.inodes[Root] == nil {
+	for _, in := range c.inodes {
+		switch {
+		case in.names == 0:
+		case c.orphans[in.ino]:
+			c.wrong("inode %d has a name and is to be deleted", in.ino)
+		default:
+			c.wrong("the names of inode %d are %+d from what it says", in.ino, -in.names)
+		}
+	}
+	for _, d := range c.dirs {
+		c.compareDir(d)
+	}
+	if c.dir(Root) == nil {
 		c.wrong("there is no root directory")
 	}
+	c.inodes = nil // the rest has a use for the memory
 	return nil
 }
 
-func (c *checker) compareDir(ino uint64, in *checked) {
-	if in.entries != in.children {
-		c.wrong("directory %d says %d entries and has %d", ino, in.entries, in.children)
+func (c *checker) compareDir(d checkedDir) {
+	if d.entries != 0 {
+		c.wrong("the entries of directory %d are %+d from what it says", d.ino, -d.entries)
 	}
-	switch {
-	case c.orphans[ino]:
-		return
-	case in.nlink != in.subdirs+2:
-		c.wrong("directory %d says %d links and has %d", ino, in.nlink, in.subdirs+2)
-	case ino == Root:
-		return
-	case in.names != 1 || in.in != in.parent:
-		c.wrong("directory %d has %d names and is in %d, not %d", ino, in.names, in.in, in.parent)
+	if c.orphans[d.ino] {
 		return
 	}
-	for at, n := ino, 0; at != Root; n++ {
-		d := c.inodes[at]
-		if d == nil || n > len(c.inodes) {
-			c.wrong("directory %d cannot be reached", ino)
+	if d.links != 0 {
+		c.wrong("the links of directory %d are %+d from what it says", d.ino, -d.links)
+	}
+	for at, n := d.ino, 0; at != Root && len(c.bad) < most; n++ {
+		up := c.dir(at)
+		if up == nil || n > len(c.dirs) {
+			c.wrong("directory %d cannot be reached", d.ino)
 			return
 		}
-		at = d.parent
+		at = up.parent
 	}
 }
 
@@ -344,12 +383,9 @@ func (c *checker) readRoom() error {
 // users returns the pages that files have, each once, and compares how many have them
 // with what the index says.
 func (c *checker) users() (runs []run, err error) {
-	type edge struct{ at, by int64 }
-	edges := make([]edge, 0, 2*len(c.runs))
-	for _, r := range c.runs {
-		edges = append(edges, edge{r.at, 1}, edge{r.end(), -1})
-	}
-	slices.SortFunc(edges, func(a, b edge) int { return cmp.Compare(a.at, b.at) })
+	starts, ends := c.starts, c.ends
+	slices.Sort(starts)
+	slices.Sort(ends)
 	var found, known []shared
 	join := func(list []shared, s shared) []shared {
 		if n := len(list); n > 0 && list[n-1].end() == s.at && list[n-1].users == s.users {
@@ -358,15 +394,22 @@ func (c *checker) users() (runs []run, err error) {
 		}
 		return append(list, s)
 	}
-	at, users := int64(0), int64(0)
-	for _, e := range edges {
-		if e.at > at && users > 0 {
-			runs = append(runs, run{at, e.at - at})
-			if users > 1 {
-				found = join(found, shared{run{at, e.at - at}, users})
-			}
+	for at, users := int64(0), int64(0); len(ends) > 0; {
+		next, by := ends[0], int64(-1)
+		if len(starts) > 0 && starts[0] <= next {
+			next, by, starts = starts[0], 1, starts[1:]
+		} else {
+			ends = ends[1:]
 		}
-		at, users = e.at, users+e.by
+		if n := len(runs); users > 0 && n > 0 && runs[n-1].end() == at {
+			runs[n-1].n += next - at
+		} else if users > 0 {
+			runs = append(runs, run{at, next - at})
+		}
+		if users > 1 && next > at {
+			found = join(found, shared{run{at, next - at}, users})
+		}
+		at, users = next, users+by
 	}
 	err = c.each(keyShared, func(k, v []byte) error {
 		s, err := decodeShared(k, v)
@@ -389,29 +432,30 @@ func (c *checker) readTotals() error {
 	if !c.f.index.totals.on {
 		return nil
 	}
-	all := map[uint64]Usage{}
 	err := c.each(keyTally, func(k, v []byte) error {
 		t, err := decodeTally(v)
 		if err != nil || len(k) == 1 {
 			return err
 		}
-		dir := beUint64(k[1:])
-		all[dir] = t.all
-		if dir&userBit != 0 {
+		id := beUint64(k[1:])
+		c.sum(id, t.all, -1)
+		if id&userBit != 0 {
 			return nil
 		}
-		if in := c.inodes[dir]; in == nil || in.kind != modeDir>>12 {
-			c.wrong("inode %d has totals and is no directory", dir)
-		} else if dir != Root {
-			sum := c.sums[in.parent]
-			sum.add(t.told, 1)
-			c.sums[in.parent] = sum
+		if d := c.dir(id); d == nil {
+			c.wrong("inode %d has totals and is no directory", id)
+		} else if id != Root {
+			c.sum(d.parent, t.told, 1)
 		}
 		return nil
 	})
-	for dir, want := range c.sums {
-		if all[dir] != want {
-			c.wrong("directory %d says that it has %+v below it, there are %+v", dir, all[dir], want)
+	for id, more := range c.sums {
+		switch {
+		case more == Usage{}:
+		case id&userBit != 0:
+			c.wrong("user %d has %+v more than the totals say", id&^userBit, more)
+		default:
+			c.wrong("directory %d has %+v more below it than it says", id, more)
 		}
 	}
 	return err

@@ -113,7 +113,6 @@ func (u *upgrader) names() error {
 	if len(u.linked) == 0 {
 		return nil
 	}
-	type place struct{ ino, dir uint64 }
 	places := map[place]int64{}
 	err := u.f.index.scan([]byte{keyEntry}, []byte{keyEntry + 1}, func(k, v []byte) (bool, error) {
 		e, err := decodeEntry(v)
