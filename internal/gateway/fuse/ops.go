@@ -330,13 +330,13 @@ func (r *raw) Writev(_ <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint
 	}
 	off, n := int64(in.Offset), 0
 	for _, p := range data {
-		if err := r.c.Write(r.ctx(), r.node(in.NodeId), p, off+int64(n), in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0); err != nil {
+		k, err := r.c.WriteSome(r.ctx(), r.node(in.NodeId), p, off+int64(n), in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0)
+		if n += k; err != nil {
 			if n > 0 {
 				break
 			}
 			return 0, status(err)
 		}
-		n += len(p)
 	}
 	if in.Flags&syscall.O_DIRECT != 0 && !r.asks {
 		// Of asynchronous ones (io_submit) the kernel leaves in its cache what was read
@@ -358,13 +358,14 @@ func (r *raw) append(in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) 
 	if head := off % page; head > 0 && head+int64(len(p)) == page { // the kernel parts writes there
 		at = fs.AppendPart
 	}
-	if err := r.c.Write(r.ctx(), ino, p, at, in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0); err != nil {
+	n, err := r.c.WriteSome(r.ctx(), ino, p, at, in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0)
+	if n == 0 {
 		return 0, status(err)
 	}
-	if a, err := r.c.Attr(ino); !r.asks && (err != nil || a.Size != off+int64(len(p))) {
+	if a, err := r.c.Attr(ino); !r.asks && (err != nil || a.Size != off+int64(n)) {
 		r.hint(fs.Change{Ino: ino, Data: true, Off: min(off, a.Size)}) // it has the bytes in the wrong place
 	}
-	return uint32(len(p)), gofuse.OK
+	return uint32(n), gofuse.OK
 }
 
 // Fsync answers FSYNC.

@@ -252,33 +252,39 @@ const (
 // Write writes p at off, or behind the end with Append. It is durable after Fsync,
 // and not before. With kill, setuid and setgid bits go.
 func (c *Client) Write(ctx context.Context, ino uint64, p []byte, off int64, kill bool) error {
+	_, err := c.WriteSome(ctx, ino, p, off, kill)
+	return err
+}
+
+// WriteSome is Write that tells how many bytes were written before an error.
+func (c *Client) WriteSome(ctx context.Context, ino uint64, p []byte, off int64, kill bool) (n int, err error) {
 	defer c.f.did(opWrite, time.Now())
 	defer c.settle()
 	if err := c.f.enter(); err != nil {
-		return err
+		return 0, err
 	}
 	defer c.f.exit()
 
 	f := c.f
 	if f.opts.ReadOnly {
-		return ErrReadOnly
+		return 0, ErrReadOnly
 	}
 	if err := f.dirty.wait(ctx, &f.purse); err != nil {
-		return err
+		return 0, err
 	}
 	in, err := f.regular(ino)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	defer f.put(in)
 	defer f.end()
 	full := f.affordIn(ctx, in, int64(len(p)))
 	if full != nil && full != ErrQuota {
-		return full
+		return 0, full
 	}
 	if off == Append || off == AppendPart {
 		if err := c.lockEnd(ctx, in, off == AppendPart); err != nil {
-			return err
+			return 0, err
 		}
 		off = in.size
 	} else {
@@ -293,18 +299,18 @@ func (c *Client) Write(ctx context.Context, ino uint64, p []byte, off int64, kil
 	case in.dead:
 		err = ErrStale
 	case len(p) > 0:
-		err = f.writeAt(ctx, in, p, off)
+		n, err = f.writeAt(ctx, in, p, off)
 	}
-	demoted := err == nil && kill && in.killPriv()
+	demoted := (err == nil || n > 0) && kill && in.killPriv()
 	in.full = nil
 	in.mu.Unlock()
 	if demoted && c.o.Demoted != nil {
 		c.o.Demoted(ino)
 	}
-	if err == nil {
-		c.tell(Change{Ino: ino, Data: true, Off: off, Len: int64(len(p))})
+	if n > 0 || demoted {
+		c.tell(Change{Ino: ino, Data: true, Off: off, Len: int64(n)})
 	}
-	return err
+	return n, err
 }
 
 // regular returns a pinned regular file and lets a change of it begin.

@@ -197,11 +197,11 @@ func (f *FS) loadPage(ctx context.Context, in *inode, page int64, b []byte) erro
 	return nil
 }
 
-// writeAt puts p into memory at off. After an error a part of it may be there. in is
-// locked.
-func (f *FS) writeAt(ctx context.Context, in *inode, p []byte, off int64) error {
+// writeAt puts p into memory at off and returns how much of it, which is less only with an
+// error. in is locked.
+func (f *FS) writeAt(ctx context.Context, in *inode, p []byte, off int64) (int, error) {
 	if err := f.extend(ctx, in, off, off+int64(len(p))); err != nil {
-		return err
+		return 0, err
 	}
 	begun := off
 	defer func() {
@@ -225,13 +225,13 @@ func (f *FS) writeAt(ctx context.Context, in *inode, p []byte, off int64) error 
 			}
 			var err error
 			if s, err = f.addPages(ctx, in, i, page, want, skip != 0, off+int64(len(p))); err != nil {
-				return err
+				return int(off - begun), err
 			}
 		}
 		n := copy(s.from(off), p)
 		p, off = p[n:], off+int64(n)
 	}
-	return nil
+	return int(off - begun), nil
 }
 
 // addPages brings up to want pages from page on into memory, which are not there,

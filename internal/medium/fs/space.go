@@ -109,7 +109,8 @@ func (f *FS) zeroPart(ctx context.Context, in *inode, off, n int64) error {
 		}
 	}
 	var zeros [pageSize]byte
-	return f.writeAt(ctx, in, zeros[:n], off)
+	_, err := f.writeAt(ctx, in, zeros[:n], off)
+	return err
 }
 
 // Seek returns where the next data (or, with hole, the next hole) of a file begin
