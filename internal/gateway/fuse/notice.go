@@ -124,6 +124,10 @@ func (r *raw) tell() {
 // not there, but also of what is on its way there in an older answer, which it would then keep:
 // so that is tried again.
 func (r *raw) invalidate(ch fs.Change) {
+	if ch.Ino > hallID { // of a version
+		r.server.InodeNotify(ch.Ino, ch.Off, ch.Len)
+		return
+	}
 	if ch.Parent != 0 {
 		r.insist(r.notices.names.take(ch.Parent, ch.Name), func() bool {
 			return r.server.EntryNotify(r.kernelID(ch.Parent), ch.Name) != gofuse.ENOENT

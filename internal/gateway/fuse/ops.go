@@ -332,6 +332,7 @@ func (r *raw) Writev(_ <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint
 	for _, p := range data {
 		k, err := r.c.WriteSome(r.ctx(), r.node(in.NodeId), p, off+int64(n), in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0)
 		if n += k; err != nil {
+			r.refused(in, n)
 			if n > 0 {
 				break
 			}
@@ -344,6 +345,12 @@ func (r *raw) Writev(_ <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint
 		r.server.InodeNotify(in.NodeId, off, int64(n))
 	}
 	return uint32(n), gofuse.OK
+}
+
+// refused has the kernel drop what it has of a write beyond the n bytes that were taken: it may
+// have put all into its cache before it asked.
+func (r *raw) refused(in *gofuse.WriteIn, n int) {
+	r.hint(fs.Change{Ino: in.NodeId | r.base, Data: true, Off: int64(in.Offset) + int64(n), Len: int64(in.Size) - int64(n)})
 }
 
 // append writes at the end of a file, which others may have moved from where the kernel takes it
@@ -359,6 +366,9 @@ func (r *raw) append(in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) 
 		at = fs.AppendPart
 	}
 	n, err := r.c.WriteSome(r.ctx(), ino, p, at, in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0)
+	if err != nil {
+		r.refused(in, n)
+	}
 	if n == 0 {
 		return 0, status(err)
 	}
