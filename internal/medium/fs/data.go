@@ -6,7 +6,6 @@ import (
 	"sort"
 	"time"
 
-	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
 )
 
@@ -464,6 +463,10 @@ func (in *inode) token(ctx context.Context) error {
 	}
 }
 
+// roomEvery is how often who waits for memory looks whether files were removed, or other file
+// systems gave some back.
+const roomEvery = 100 * time.Millisecond
+
 // wait blocks a writer while too much is in memory; ErrNoSpace if it stays there for
 // want of room.
 func (d *dirtyList) wait(ctx context.Context, p *purse) error {
@@ -482,7 +485,7 @@ func (d *dirtyList) wait(ctx context.Context, p *purse) error {
 		case <-c:
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(atoll.RequestTimeout):
+		case <-time.After(roomEvery):
 		}
 	}
 	return nil

@@ -3,7 +3,11 @@ package fs
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/atollstore/atoll/internal/medium/fs/fstest"
+	"github.com/atollstore/atoll/internal/medium/mediumtest"
 )
 
 // A file system has what the others do not need, and gives it back when they do, or when it ends.
@@ -43,4 +47,27 @@ func TestMemoryIsShared(t *testing.T) {
 	if a, b := m.inodes.used.Load(), m.dirty.used.Load(); a != 0 || b != 0 || m.tables != tables {
 		t.Errorf("%d inodes, %d bytes of data and %d of memtables were not given back", a, b, tables-m.tables)
 	}
+}
+
+// Who waits for memory goes on as soon as small files have gone into the index.
+func TestSmallFilesGiveRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := mediumtest.NewCluster(t, 3)
+		defer c.Close()
+		v := fstest.New(t, c)
+		defer v.Close()
+		m := NewMemory(64 << 20)
+		defer m.Close()
+		m.dirty.most = 4 * pageSize
+		f, err := Open(t.Context(), v.Volume, Options{Memory: m})
+		no(t, err)
+		defer f.Abort()
+		u, begun := f.Attach(ClientOptions{}), time.Now()
+		for i := range 100 {
+			made(t, u, Root, fmt.Sprint(i), modeReg, 10)
+		}
+		if took := time.Since(begun); took >= roomEvery {
+			t.Errorf("waited for %v", took)
+		}
+	})
 }

@@ -180,6 +180,7 @@ func (f *FS) writeList(ctx context.Context, list []*inode) error {
 			f.dirty.written(in)
 			f.put(in) // the pin of the list
 		}
+		f.dirty.eased() // also files that stay in the index give memory back
 	}
 	return err
 }
