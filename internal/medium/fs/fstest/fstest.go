@@ -94,12 +94,13 @@ func (v *Volume) Clone(number uint64) {
 }
 
 // Crash ends the owner as SIGKILL does, and has another take over. What used the
-// volume is ended by abort later.
+// volume is ended by abort.
 func (v *Volume) Crash(abort func()) {
 	v.t.Helper()
 	id, old := v.med.Info().ID, v.Volume
 	v.owner.Die()
-	v.owner.Defer(func() { abort(); old.Abort() })
+	abort() // at once: Pebble tries a compaction that fails again and again, and time stands still
+	v.owner.Defer(old.Abort)
 	v.next(id)
 }
 
