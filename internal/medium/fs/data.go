@@ -467,6 +467,9 @@ func (in *inode) token(ctx context.Context) error {
 // wait blocks a writer while too much is in memory; ErrNoSpace if it stays there for
 // want of room.
 func (d *dirtyList) wait(ctx context.Context, most int64, p *purse) error {
+	if d.ripe(most) {
+		d.wake()
+	}
 	for d.bytes.Load() > most {
 		if p.refused() {
 			return ErrNoSpace

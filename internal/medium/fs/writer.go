@@ -20,6 +20,8 @@ const (
 	// jobBytes and jobInodes bound what one of them writes at once.
 	jobBytes  = 16 << 20
 	jobInodes = 256
+	// ripeBytes are enough to keep the disks busy while more is coming.
+	ripeBytes = 8 << 20
 	// parallelWrites is how many writes of a job are on their way at once.
 	parallelWrites = 16
 	// smallWrite is up to what size pieces are written together, at most
@@ -70,6 +72,10 @@ func (d *dirtyList) wake() {
 	}
 }
 
+// ripe reports whether so much of what may be in memory is there that it is to be written
+// whatever its age.
+func (d *dirtyList) ripe(most int64) bool { return d.bytes.Load() > min(most/4, ripeBytes) }
+
 // eased tells writers that wait that there may be room.
 func (d *dirtyList) eased() {
 	d.mu.Lock()
@@ -109,7 +115,7 @@ func (f *FS) writer() {
 		case <-f.dirty.kick:
 		}
 		for f.ctx.Err() == nil {
-			all := f.dirty.bytes.Load() > f.opts.DirtyBytes/4
+			all := f.dirty.ripe(f.opts.DirtyBytes)
 			list := f.dirty.take(time.Now().Add(-f.opts.WriteDelay), all)
 			if len(list) == 0 {
 				break
