@@ -112,7 +112,7 @@ func (db *DB) indexOptions(fs vfs.FS) *pebble.Options {
 		Cache:                       db.memory.blocks,
 		MemTableSize:                uint64(max(db.memory.tables*8/int(8+db.memory.users.Load()), 256<<10)),
 		MemTableStopWritesThreshold: 4,
-		L0CompactionThreshold:       4,
+		L0CompactionThreshold:       8,
 		L0CompactionFileThreshold:   32, // keys that come in order would leave 500, all to be merged with the first others
 		L0StopWritesThreshold:       24,
 		ReadOnly:                    db.version,

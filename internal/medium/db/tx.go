@@ -62,6 +62,9 @@ type rec struct {
 // recCost is what a rec costs beside its key and value, about.
 const recCost = 160
 
+// recsMost is how many recs are worth keeping: more are found no sooner than on the shelf.
+const recsMost = 4096
+
 // newRec makes room for a rec in memory.
 func (tx *Tx) newRec(key []byte) *rec {
 	if len(tx.spare) == 0 {
@@ -91,7 +94,7 @@ func (tx *Tx) cached(key []byte) *rec { return tx.recs[string(key)] }
 // forget makes room for other records. No command runs, so nobody has a rec, and none
 // is changed.
 func (tx *Tx) forget() {
-	if tx.size > tx.db.memory.share() && len(tx.dirty) == 0 {
+	if (tx.size > tx.db.memory.share() || len(tx.recs) > recsMost) && len(tx.dirty) == 0 {
 		clear(tx.recs)
 		tx.size = 0
 	}
