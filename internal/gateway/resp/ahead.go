@@ -28,7 +28,7 @@ func (c *conn) fetch(data []byte) bool {
 		return false
 	}
 	c.away = true
-	c.l.wg.Go(func() {
+	c.l.onReader(func() {
 		read()
 		c.l.post(func() {
 			if c.away = false; !c.closed {
@@ -38,6 +38,21 @@ func (c *conn) fetch(data []byte) bool {
 		})
 	})
 	return true
+}
+
+// onReader runs fn in a goroutine that has read before, if one is free: a new one spends a
+// tenth of a read on growing its stack. There is one for each connection at most.
+func (l *loop) onReader(fn func()) {
+	reads := l.reads
+	select {
+	case reads <- fn:
+	default:
+		l.wg.Go(func() {
+			for ; fn != nil; fn = <-reads {
+				fn()
+			}
+		})
+	}
 }
 
 // wants returns the keys in requests, with fields and members. It keeps nothing of data.

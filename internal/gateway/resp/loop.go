@@ -43,6 +43,7 @@ type loop struct {
 	tx *db.Tx
 
 	blocked map[*db.DB]*waiting
+	reads   chan func() // to free readers, who end when it is closed
 
 	posted struct {
 		sync.Mutex
@@ -83,7 +84,7 @@ func newLoop(s *Server) (*loop, error) {
 		return nil, fmt.Errorf("eventfd: %w", err)
 	}
 	l := &loop{s: s, epoll: ep, wake: wake, buf: make([]byte, readSize), conns: make(map[int]*conn),
-		round: &round{}, blocked: make(map[*db.DB]*waiting)}
+		round: &round{}, blocked: make(map[*db.DB]*waiting), reads: make(chan func())}
 	l.timer = time.AfterFunc(time.Hour, l.part)
 	l.reaper = time.AfterFunc(idleAfter/2, l.reap)
 	l.wg.Go(l.lead)
@@ -188,10 +189,12 @@ func (l *loop) runPosted() {
 	}
 }
 
-// reap looks after idle databases now and then.
+// reap looks after idle databases and readers now and then.
 func (l *loop) reap() {
 	l.post(func() {
 		l.s.reap(l.now)
+		close(l.reads)
+		l.reads = make(chan func())
 		l.reaper.Reset(idleAfter / 2)
 	})
 }
@@ -222,6 +225,7 @@ func (l *loop) end() {
 	}
 	clear(l.s.dbs)
 	l.s.scripts.flush()
+	close(l.reads)
 	l.timer.Stop()
 	l.reaper.Stop()
 	unix.Close(l.epoll)

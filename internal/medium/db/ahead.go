@@ -137,7 +137,6 @@ func (db *DB) readAhead(list []ahead) []ahead {
 func (db *DB) readEach(list []ahead) {
 	var next atomic.Int64
 	work := func() {
-		growStack(len(list))
 		for i := int(next.Add(1)) - 1; i < len(list); i = int(next.Add(1)) - 1 {
 			a := &list[i]
 			begun := time.Now()
@@ -155,7 +154,7 @@ func (db *DB) readEach(list []ahead) {
 	}
 	var wg sync.WaitGroup
 	for range min(len(list), aheadAtOnce) - 1 {
-		wg.Go(work)
+		wg.Go(func() { growStack(len(list)); work() })
 	}
 	work()
 	wg.Wait()
