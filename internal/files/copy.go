@@ -2,6 +2,7 @@ package files
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -292,11 +293,15 @@ func partName(to, source string, size int64, t time.Time) string {
 	return path.Join(path.Dir(to), fmt.Sprintf(".atoll-part-%016x", h.Sum64()))
 }
 
-// pieces calls fn for each piece of a file, several at a time.
+// pieces calls fn for each piece of a file, several at a time. nil means that all
+// were done.
 func (c *copier) pieces(ctx context.Context, size int64, fn func(ctx context.Context, no int, off, n int64) error) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(c.o.Workers)
-	for no, off := 0, int64(0); off < size && ctx.Err() == nil; no, off = no+1, off+PieceBytes {
+	for no, off := 0, int64(0); off < size; no, off = no+1, off+PieceBytes {
+		if err := ctx.Err(); err != nil {
+			return cmp.Or(g.Wait(), err)
+		}
 		g.Go(func() error {
 			select {
 			case c.room <- struct{}{}:

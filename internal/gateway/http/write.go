@@ -270,27 +270,24 @@ func (q *request) lost(err error) error {
 // receive writes the body into a file from off on, and verifies its checksum and that it
 // has n bytes (n < 0: as many as come).
 func (q *request) receive(ino uint64, off, n int64) error {
-	buf := make([]byte, min(readAhead, max(q.r.ContentLength, 4096)))
-	control := nethttp.NewResponseController(q.w)
+	size := int64(readAhead)
+	if q.r.ContentLength >= 0 {
+		size = min(size, q.r.ContentLength+1) // to see its end, too
+	}
+	buf := make([]byte, size)
 	var sum uint32
 	got := int64(0)
-	for {
-		if err := control.SetReadDeadline(time.Now().Add(idle)); err != nil {
-			return err
-		}
-		k, err := io.ReadFull(q.r.Body, buf)
-		if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
+	for more := true; more; {
+		k, err := q.fill(buf)
+		if more = err == nil; !more && err != io.EOF {
 			return q.lost(err)
 		}
 		if k > 0 {
 			sum = files.Extend(sum, buf[:k])
-			if werr := q.c.Write(q.ctx, ino, buf[:k], off+got, false); werr != nil {
-				return werr
+			if err := q.c.Write(q.ctx, ino, buf[:k], off+got, false); err != nil {
+				return err
 			}
 			got += int64(k)
-		}
-		if err != nil {
-			break
 		}
 	}
 	want, ok := files.ParseDigest(q.r.Header.Get("Content-Digest"))
@@ -301,6 +298,21 @@ func (q *request) receive(ino uint64, off, n int64) error {
 		return fmt.Errorf("the bytes that came do not have the checksum that was sent: %w", atoll.ErrCorrupt)
 	}
 	return nil
+}
+
+// fill reads the body until buf is full. Unlike io.ReadFull it tells the body's end, io.EOF,
+// from that of its connection, io.ErrUnexpectedEOF.
+func (q *request) fill(buf []byte) (n int, err error) {
+	control := nethttp.NewResponseController(q.w)
+	for n < len(buf) && err == nil {
+		if err := control.SetReadDeadline(time.Now().Add(idle)); err != nil {
+			return n, err
+		}
+		var k int
+		k, err = q.r.Body.Read(buf[n:])
+		n += k
+	}
+	return n, err
 }
 
 // patch writes a piece of a file, or changes attributes.
