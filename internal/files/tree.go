@@ -275,8 +275,7 @@ func (t *Tree) Put(ctx context.Context, p string, r io.Reader, size int64, a Att
 	return drain(resp)
 }
 
-// WritePiece writes a part of a file, which is made if it is not there. It is durable
-// after Move.
+// WritePiece writes a part of a file, durably. The file is made if it is not there.
 func (t *Tree) WritePiece(ctx context.Context, p string, buf []byte, off int64) error {
 	h := http.Header{"Content-Range": {fmt.Sprintf("bytes %d-%d/*", off, off+int64(len(buf))-1)}, "Content-Digest": {Digest(Sum(buf))}}
 	return t.call(ctx, http.MethodPatch, p, "", h, buf)

@@ -328,6 +328,9 @@ func (q *request) patch() error {
 			err = q.about(q.path, q.apply(p.attr.Ino, a))
 		}
 		if err == nil {
+			err = q.about(q.path, q.c.Fsync(q.ctx, p.attr.Ino))
+		}
+		if err == nil {
 			q.w.WriteHeader(nethttp.StatusNoContent)
 		}
 		return err
@@ -352,7 +355,10 @@ func (q *request) patch() error {
 			return q.about(q.path, err)
 		}
 	}
-	if err := q.receive(p.attr.Ino, first, last-first+1); err != nil {
+	if err = q.receive(p.attr.Ino, first, last-first+1); err == nil {
+		err = q.c.Fsync(q.ctx, p.attr.Ino)
+	}
+	if err != nil {
 		return q.about(q.path, err)
 	}
 	q.w.WriteHeader(nethttp.StatusNoContent)
@@ -369,6 +375,9 @@ func (q *request) makeDir() error {
 		ino, err := q.makeAll(q.path)
 		if err == nil {
 			err = q.apply(ino, a)
+		}
+		if err == nil {
+			err = q.c.Fsync(q.ctx, ino)
 		}
 		if err != nil {
 			return q.about(q.path, err)
