@@ -19,6 +19,9 @@ func (q *request) copy() error {
 		return err
 	}
 	from, err := q.there(q.path, false)
+	if err == nil {
+		err = q.about(q.path, q.expects(from))
+	}
 	if err != nil {
 		return err
 	}
@@ -28,7 +31,7 @@ func (q *request) copy() error {
 	}
 	defer stay.Leave()
 	to := *q
-	to.name, to.path = name, path
+	to.name, to.path, to.f = name, path, stay.FS
 	to.c = stay.FS.Attach(fs.ClientOptions{Hold: true})
 	defer to.c.Close()
 	dir, base := parent(path)
@@ -125,7 +128,7 @@ func (t *transfer) one(a *fs.Attr, p place) error {
 	if !p.got {
 		return nil
 	}
-	if err := t.to.c.Rename(p.dir, name, p.dir, p.name, 0); err != nil {
+	if err := t.to.alone(func() error { return t.to.c.Rename(p.dir, name, p.dir, p.name, 0) }, p); err != nil {
 		return errors.Join(err, t.to.c.Unlink(p.dir, name))
 	}
 	return nil

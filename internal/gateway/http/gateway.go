@@ -50,6 +50,8 @@ type Gateway struct {
 	b    Backend
 	log  *slog.Logger
 	read chan struct{} // one place for each buffer of PieceBytes
+
+	turns turns
 }
 
 var _ nethttp.Handler = (*Gateway)(nil)
@@ -62,7 +64,7 @@ const idle = time.Minute
 
 // New returns the gateway. It holds nothing open between requests.
 func New(b Backend, log *slog.Logger) *Gateway {
-	return &Gateway{b: b, log: log, read: make(chan struct{}, maxPieces)}
+	return &Gateway{b: b, log: log, read: make(chan struct{}, maxPieces), turns: turns{taken: map[spot]chan struct{}{}}}
 }
 
 // request is one call.

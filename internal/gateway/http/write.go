@@ -136,30 +136,14 @@ func (q *request) makeAll(path string) (uint64, error) {
 	return a.Ino, err
 }
 
-// expects checks the conditions of a change.
-func (q *request) expects(p place) error {
-	match, none := q.r.Header.Get("If-Match"), q.r.Header.Get("If-None-Match")
-	tag := ""
-	if p.got {
-		tag = etag(&p.attr)
-	}
-	switch {
-	case match != "" && (tag == "" || match != "*" && !strings.Contains(match, tag)):
-		return q.about(q.path, fmt.Errorf("is not what If-Match says: %w", atoll.ErrConflict))
-	case none != "" && tag != "" && (none == "*" || strings.Contains(none, tag)):
-		return q.about(q.path, fmt.Errorf("is there already: %w", atoll.ErrConflict))
-	}
-	return nil
-}
-
 // put makes or replaces a file: a reader sees the old one or the new one, whole.
 func (q *request) put() error {
 	p, err := q.target(q.path)
 	if err == nil && p.got && p.attr.IsDir() {
 		err = q.about(q.path, fs.ErrIsDir)
 	}
-	if err == nil {
-		err = q.expects(p)
+	if err == nil { // before the body is sent in vain
+		err = q.about(q.path, q.expects(p))
 	}
 	if err != nil {
 		return err
@@ -169,9 +153,12 @@ func (q *request) put() error {
 		return err
 	}
 	if q.r.Header.Get(files.HeaderType) == files.TypeSymlink {
-		err = q.putLink(p, a)
+		err = q.putLink(&p, a)
 	} else {
-		err = q.putFile(p, a)
+		err = q.putFile(&p, a)
+	}
+	if err == nil {
+		err = q.c.Fsync(q.ctx, p.dir)
 	}
 	if err != nil {
 		return q.about(q.path, err)
@@ -184,7 +171,7 @@ func (q *request) put() error {
 	return nil
 }
 
-func (q *request) putLink(p place, a attrs) error {
+func (q *request) putLink(p *place, a attrs) error {
 	to, err := io.ReadAll(io.LimitReader(q.r.Body, fs.MaxTarget+1))
 	if err != nil {
 		return q.lost(err)
@@ -194,19 +181,21 @@ func (q *request) putLink(p place, a attrs) error {
 		return err
 	}
 	m.Target = string(to)
-	name := hidden()
-	in, err := q.c.Make(p.dir, name, m)
-	if err != nil {
-		return err
-	}
 	a.set.Fields &^= fs.SetMode
-	if err := q.apply(in.Ino, a); err != nil {
-		return errors.Join(err, q.c.Unlink(p.dir, name))
-	}
-	return q.publish(p.dir, name, p)
+	return q.change(p, func() error {
+		name := hidden()
+		in, err := q.c.Make(p.dir, name, m)
+		if err != nil {
+			return err
+		}
+		if err := q.apply(in.Ino, a); err != nil {
+			return errors.Join(err, q.c.Unlink(p.dir, name))
+		}
+		return q.publish(name, p)
+	})
 }
 
-func (q *request) putFile(p place, a attrs) error {
+func (q *request) putFile(p *place, a attrs) error {
 	mode := uint32(0o644)
 	if p.got {
 		mode = p.attr.Mode & 0o777
@@ -231,28 +220,36 @@ func (q *request) putFile(p place, a attrs) error {
 	if err := q.c.Fsync(q.ctx, in.Ino); err != nil { // before it has a name
 		return err
 	}
-	if !p.got {
-		_, err := q.c.Link(in.Ino, p.dir, p.name)
-		if err == nil {
-			return q.c.Fsync(q.ctx, p.dir)
+	return q.change(p, func() error {
+		if !p.got {
+			if _, err := q.c.Link(in.Ino, p.dir, p.name); err != fs.ErrExist {
+				return err
+			}
 		}
-		if err != fs.ErrExist {
+		name := hidden()
+		if _, err := q.c.Link(in.Ino, p.dir, name); err != nil {
 			return err
 		}
-	}
-	name := hidden()
-	if _, err := q.c.Link(in.Ino, p.dir, name); err != nil {
-		return err
-	}
-	return q.publish(p.dir, name, p)
+		return q.publish(name, p)
+	})
 }
 
-// publish renames what is ready to where it shall be, durably.
-func (q *request) publish(dir uint64, name string, p place) error {
-	if err := q.c.Rename(dir, name, p.dir, p.name, 0); err != nil {
-		return errors.Join(err, q.c.Unlink(dir, name))
+// publish renames what is ready to where it shall be, in the same directory.
+func (q *request) publish(name string, p *place) (err error) {
+	if !p.got {
+		if err = q.c.Rename(p.dir, name, p.dir, p.name, fs.RenameNoReplace); err == nil {
+			return nil
+		} else if err == fs.ErrExist { // by a mount, just now
+			err = q.again(p)
+		}
 	}
-	return q.c.Fsync(q.ctx, p.dir)
+	if err == nil {
+		err = q.c.Rename(p.dir, name, p.dir, p.name, 0)
+	}
+	if err != nil {
+		return errors.Join(err, q.c.Unlink(p.dir, name))
+	}
+	return nil
 }
 
 // hidden draws the name of something that is not ready.
@@ -321,41 +318,33 @@ func (q *request) patch() error {
 	if err != nil {
 		return err
 	}
-	header := q.r.Header.Get("Content-Range")
-	if header == "" {
-		p, err := q.there(q.path, false)
-		if err == nil {
-			err = q.about(q.path, q.apply(p.attr.Ino, a))
+	var p place
+	var write func() error
+	if header := q.r.Header.Get("Content-Range"); header == "" {
+		write = func() error {
+			if !p.got {
+				return fs.ErrNotExist
+			}
+			return q.apply(p.attr.Ino, a)
 		}
-		if err == nil {
-			err = q.about(q.path, q.c.Fsync(q.ctx, p.attr.Ino))
+		p, err = q.there(q.path, false)
+	} else {
+		var first, last int64
+		if n, err := fmt.Sscanf(header, "bytes %d-%d/", &first, &last); n != 2 || err != nil || first < 0 || last < first || last >= fs.MaxFileSize {
+			return invalid("Content-Range", header)
 		}
-		if err == nil {
-			q.w.WriteHeader(nethttp.StatusNoContent)
-		}
-		return err
+		write = func() error { return q.writePart(&p, a, first, last-first+1) }
+		p, err = q.target(q.path)
 	}
-	var first, last int64
-	if n, err := fmt.Sscanf(header, "bytes %d-%d/", &first, &last); n != 2 || err != nil || first < 0 || last < first || last >= fs.MaxFileSize {
-		return invalid("Content-Range", header)
-	}
-	p, err := q.target(q.path)
 	if err != nil {
 		return err
 	}
-	if !p.got {
-		m, err := q.make(p.dir, 0o600, a)
-		if err == nil {
-			p.attr, err = q.c.Make(p.dir, p.name, m)
-		}
-		if err == fs.ErrExist { // by the request for another piece
-			p.attr, err = q.c.Lookup(p.dir, p.name)
-		}
-		if err != nil {
-			return q.about(q.path, err)
-		}
+	if q.conditional() {
+		err = q.change(&p, write)
+	} else { // the pieces of a file come side by side
+		err = write()
 	}
-	if err = q.receive(p.attr.Ino, first, last-first+1); err == nil {
+	if err == nil {
 		err = q.c.Fsync(q.ctx, p.attr.Ino)
 	}
 	if err != nil {
@@ -363,6 +352,23 @@ func (q *request) patch() error {
 	}
 	q.w.WriteHeader(nethttp.StatusNoContent)
 	return nil
+}
+
+// writePart writes the body into a file, which it makes if there is none.
+func (q *request) writePart(p *place, a attrs, off, n int64) error {
+	if !p.got {
+		m, err := q.make(p.dir, 0o600, a)
+		if err == nil {
+			p.attr, err = q.c.Make(p.dir, p.name, m)
+		}
+		if err == fs.ErrExist { // by the request for another piece
+			err = q.again(p)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return q.receive(p.attr.Ino, off, n)
 }
 
 // makeDir answers MKCOL.
@@ -444,18 +450,23 @@ func (q *request) move() error {
 	if q.r.Header.Get("Overwrite") == "F" {
 		flags = fs.RenameNoReplace
 	}
-	err = q.apply(from.attr.Ino, a)
-	if err == nil {
-		err = q.c.Fsync(q.ctx, from.attr.Ino)
-	}
-	if err == nil {
-		err = q.c.Rename(from.dir, from.name, to.dir, to.name, flags)
-	}
+	err = q.change(&from, func() error {
+		if !from.got {
+			return fs.ErrNotExist
+		}
+		if err := q.apply(from.attr.Ino, a); err != nil {
+			return err
+		}
+		if err := q.c.Fsync(q.ctx, from.attr.Ino); err != nil {
+			return err
+		}
+		return q.c.Rename(from.dir, from.name, to.dir, to.name, flags)
+	}, to)
 	if err == nil {
 		err = q.c.Fsync(q.ctx, to.dir)
 	}
 	if err != nil {
-		return q.about(path, err)
+		return q.about(q.path, fmt.Errorf("move to /%s: %w", path, err))
 	}
 	q.w.WriteHeader(nethttp.StatusCreated)
 	return nil
@@ -467,18 +478,17 @@ func (q *request) delete() error {
 	if err == nil && p.name == "" {
 		err = q.about(q.path, fmt.Errorf("the root cannot be removed: %w", atoll.ErrInvalid))
 	}
-	if err == nil {
-		err = q.expects(p)
-	}
 	if err != nil {
 		return err
 	}
-	if p.attr.IsDir() && q.r.URL.Query().Has("all") {
-		err = q.clear(p.attr.Ino)
-	}
-	if err == nil {
-		err = q.unlink(p.dir, p.name, &p.attr)
-	}
+	err = q.change(&p, func() error {
+		if p.got && p.attr.IsDir() && q.r.URL.Query().Has("all") {
+			if err := q.clear(p.attr.Ino); err != nil {
+				return err
+			}
+		}
+		return q.unlink(p.dir, p.name, &p.attr)
+	})
 	if err == nil {
 		err = q.c.Fsync(q.ctx, p.dir)
 	}
