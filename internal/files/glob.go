@@ -2,6 +2,7 @@ package files
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -14,7 +15,8 @@ import (
 func HasGlob(p string) bool { return strings.ContainsAny(p, `*?[`) }
 
 // Glob returns the paths that a pattern fits, in order; "*" does not fit names that begin
-// with a dot. ErrNotExist if there are none. A path without a pattern is returned as it is.
+// with a dot, and an element that is a name in its directory means only that. ErrNotExist if
+// there are none. A path without a pattern is returned as it is.
 func (t *Tree) Glob(ctx context.Context, pattern string) ([]string, error) {
 	pattern = Clean(pattern)
 	if !HasGlob(pattern) {
@@ -22,33 +24,51 @@ func (t *Tree) Glob(ctx context.Context, pattern string) ([]string, error) {
 	}
 	found := []string{""}
 	for element := range strings.SplitSeq(pattern, "/") {
-		if _, err := path.Match(element, ""); err != nil {
-			return nil, fmt.Errorf("pattern %q: %v: %w", pattern, err, atoll.ErrInvalid)
-		}
 		var next []string
 		for _, dir := range found {
-			if !HasGlob(element) {
-				next = append(next, path.Join(dir, element))
-				continue
+			more, err := t.fitting(ctx, dir, element)
+			if err != nil {
+				return nil, err
 			}
-			for e, err := range t.List(ctx, dir, false) {
-				if err != nil {
-					break // a file, or a name that is not there: it fits nothing
-				}
-				if ok, _ := path.Match(element, e.Path); ok && (e.Path[0] != '.' || element[0] == '.') {
-					next = append(next, path.Join(dir, e.Path))
-				}
-			}
+			next = append(next, more...)
 		}
 		found = next
 	}
-	found = slices.DeleteFunc(found, func(p string) bool {
-		_, err := t.Stat(ctx, p)
-		return err != nil
-	})
 	if len(found) == 0 {
 		return nil, fmt.Errorf("%s:/%s fits nothing: %w", t.name, pattern, atoll.ErrNotExist)
 	}
 	slices.Sort(found)
 	return found, nil
+}
+
+// fitting returns the paths in a directory that one element of a pattern fits.
+func (t *Tree) fitting(ctx context.Context, dir, element string) (found []string, err error) {
+	name := path.Join(dir, element)
+	if _, err = t.Stat(ctx, name); err == nil {
+		return []string{name}, nil
+	}
+	if err = unlessAbsent(err); err != nil || !HasGlob(element) {
+		return nil, err
+	}
+	if _, err := path.Match(element, ""); err != nil {
+		return nil, fmt.Errorf("pattern %q: %v: %w", element, err, atoll.ErrInvalid)
+	}
+	for e, err := range t.List(ctx, dir, false) {
+		if err != nil {
+			return nil, unlessAbsent(err)
+		}
+		if ok, _ := path.Match(element, e.Path); ok && (e.Path[0] != '.' || element[0] == '.') {
+			found = append(found, path.Join(dir, e.Path))
+		}
+	}
+	return found, nil
+}
+
+// unlessAbsent returns an error, but not one that says that a path leads nowhere: to a name
+// that is not there or too long to be, or through a file.
+func unlessAbsent(err error) error {
+	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrTooLarge) || errors.Is(err, atoll.ErrInvalid) {
+		return nil
+	}
+	return err
 }
