@@ -2,7 +2,6 @@ package http
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"mime"
@@ -200,18 +199,22 @@ func (q *request) lines() *lines {
 }
 
 func (l *lines) send(v any) error {
-	if l.n++; l.n%batch == 1 {
-		if err := nethttp.NewResponseController(l.q.w).SetWriteDeadline(time.Now().Add(idle)); err != nil {
-			return begun(err)
-		}
+	l.n++
+	return l.write("v", v)
+}
+
+// write gives each line its own time: it may have taken long to find.
+func (l *lines) write(key string, v any) error {
+	if err := nethttp.NewResponseController(l.q.w).SetWriteDeadline(time.Now().Add(idle)); err != nil {
+		return begun(err)
 	}
-	return begun(l.enc.Encode(map[string]any{"v": v}))
+	return begun(l.enc.Encode(map[string]any{key: v}))
 }
 
 // end is for the error of what was sent, if there was one.
 func (l *lines) end(err error) error {
 	if err == nil {
-		return begun(l.enc.Encode(map[string]any{"done": true}))
+		return l.write("done", true)
 	}
 	if l.n > 0 {
 		return begun(err)
@@ -314,126 +317,4 @@ func (q *request) sums() error {
 		list = append(list, files.Sum(buf[:n]))
 	}
 	return q.answer(list)
-}
-
-// diff compares a tree with what it was in an older version.
-func (q *request) diff() error {
-	version := q.r.URL.Query().Get("diff")
-	medium, _, _ := strings.Cut(q.name, "@")
-	stay, err := q.b.VisitFiles(q.ctx, medium+"@"+version, false)
-	if err != nil {
-		return err
-	}
-	defer stay.Leave()
-	old := *q
-	old.name = medium + "@" + version
-	old.c = stay.FS.Attach(fs.ClientOptions{Hold: true})
-	defer old.c.Close()
-	was, err := old.find(q.path, false)
-	if err != nil && !errors.Is(err, atoll.ErrNotExist) {
-		return old.about(q.path, err)
-	}
-	is, err := q.find(q.path, false)
-	if !is.got && !was.got && err == nil {
-		err = fs.ErrNotExist
-	}
-	if err != nil && !(was.got && errors.Is(err, atoll.ErrNotExist)) {
-		return q.about(q.path, err)
-	}
-	alike, err := fs.Compare(q.ctx, old.c, q.c)
-	if err != nil {
-		return q.about(q.path, err)
-	}
-	out := q.lines()
-	d := differ{now: q, old: &old, alike: alike, send: out.send}
-	return out.end(q.about(q.path, d.pair("", was, is)))
-}
-
-// differ finds what differs between two trees.
-type differ struct {
-	now, old *request
-	alike    *fs.Comparison
-	send     func(any) error
-}
-
-// pair compares what a path means in both.
-func (d *differ) pair(path string, was, is place) error {
-	switch {
-	case was.got && is.got && typeOf(was.attr.Mode) != typeOf(is.attr.Mode):
-		if err := d.all(d.old, path, &was.attr, files.Removed); err != nil {
-			return err
-		}
-		return d.all(d.now, path, &is.attr, files.Added)
-	case !was.got && is.got:
-		return d.all(d.now, path, &is.attr, files.Added)
-	case was.got && !is.got:
-		return d.all(d.old, path, &was.attr, files.Removed)
-	}
-	a, b := &was.attr, &is.attr
-	switch {
-	case !a.IsDir() && (a.Size != b.Size || a.Mtime != b.Mtime || a.Ino != b.Ino && a.Ctime != b.Ctime):
-		if err := d.tell(path, b, files.Modified); err != nil {
-			return err
-		}
-	case path != "" && (a.Mode != b.Mode || a.UID != b.UID || a.GID != b.GID):
-		if err := d.tell(path, b, files.Attributes); err != nil {
-			return err
-		}
-	}
-	if !a.IsDir() {
-		return nil
-	}
-	return d.dirs(path, a.Ino, b.Ino)
-}
-
-// dirs compares two directories. Where nothing changed it does not look.
-func (d *differ) dirs(path string, was, is uint64) error {
-	if was == is {
-		if same, err := d.alike.Same(is); same || err != nil {
-			return err
-		}
-	}
-	if path != "" {
-		path += "/"
-	}
-	before := map[string]fs.Attr{}
-	err := d.old.children(was, func(ch child) error {
-		before[ch.name] = ch.attr
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	err = d.now.children(is, func(ch child) error {
-		a, ok := before[ch.name]
-		delete(before, ch.name)
-		return d.pair(path+ch.name, place{attr: a, got: ok}, place{attr: ch.attr, got: true})
-	})
-	if err != nil {
-		return err
-	}
-	for name, a := range before {
-		if err := d.pair(path+name, place{attr: a, got: true}, place{}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// all tells of something that only one side has, with what is below it.
-func (d *differ) all(q *request, path string, a *fs.Attr, what string) error {
-	if err := d.tell(path, a, what); err != nil || !a.IsDir() {
-		return err
-	}
-	prefix := path
-	if prefix != "" {
-		prefix += "/"
-	}
-	return q.walk(a.Ino, prefix, true, func(p string, a *fs.Attr) error { return d.tell(p, a, what) })
-}
-
-func (d *differ) tell(path string, a *fs.Attr, what string) error {
-	c := files.Change{Path: path, What: what, Type: typeOf(a.Mode), Size: a.Size}
-	c.Pack()
-	return d.send(c)
 }
