@@ -275,6 +275,7 @@ func start(ctx context.Context, atoll, dir string) (list []target, end func() er
 			err = client(args...)
 		}
 	}
+	ends = append(ends, func() error { return syscall.Unmount(dir+"/atoll", syscall.MNT_DETACH) }) // a server that stops leaves it
 	return []target{
 		{name: "atoll", dir: dir + "/atoll", pid: server},
 		{name: "loopback", dir: dir + "/loop", pid: loop},

@@ -134,11 +134,7 @@ func (a *App) relay(ctx context.Context, req *atollv1.MountRequest) (m *fuse.Mou
 		readOnly := req.ReadOnly || strings.Contains(req.Name, "@")
 		if name, _ := fuse.Found(req.Dir, time.Second); name != "" {
 			flags, readOnly = fuse.Flags(req.Dir) // which mount -o remount may have changed
-			if err := fuse.Clear(req.Dir); err != nil {
-				return errors.Join(err, conn.Close())
-			}
-		}
-		if st, err := os.Stat(req.Dir); err != nil || !st.IsDir() {
+		} else if st, err := os.Stat(req.Dir); err != nil || !st.IsDir() {
 			return errors.Join(api.WithHint(fmt.Errorf("mount on %s: no such directory: %w", req.Dir, atoll.ErrNotExist), "mkdir -p "+req.Dir), conn.Close())
 		}
 		m, err = fuse.Relay(conn, req.Dir, fuse.Options{Name: req.Name, ReadOnly: readOnly, Flags: flags})

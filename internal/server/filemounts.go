@@ -22,7 +22,8 @@ import (
 
 // Mounts of file systems are served in this process, which owns the file systems.
 // They are noted in the data directory: after a restart, a restore, or when another
-// server had the file system for a while, they are made again.
+// server had the file system for a while, they are made again. Until then the old one
+// stays in the tree and gives errors, so that no program writes to the directory below.
 
 const (
 	mountsFile = "mounts.json"
@@ -55,6 +56,7 @@ type fileMount struct {
 	mountRecord               // ReadOnly and Flags are guarded by mu
 	end         chan struct{} // closed when it is to be made no more
 	once        sync.Once     // who closes end
+	keep        bool          // set before that: the next start of the server makes it again
 	over        chan struct{} // closed when its goroutine has ended
 
 	mu    sync.Mutex
@@ -63,8 +65,13 @@ type fileMount struct {
 	news  chan struct{} // closed when these change
 }
 
-// finish has a mount end for good.
-func (m *fileMount) finish() { m.once.Do(func() { close(m.end) }) }
+// finish has a mount end: for good, or with keep until the server starts again.
+func (m *fileMount) finish(keep bool) {
+	m.once.Do(func() {
+		m.keep = keep
+		close(m.end)
+	})
+}
 
 // fileMounts are the mounts of this server.
 type fileMounts struct {
@@ -146,11 +153,8 @@ func (f *fileMounts) attach(ctx context.Context, m *fileMount) (*mounted, error)
 	ctx, cancel := context.WithTimeout(ctx, mountWait)
 	defer cancel()
 	r := m.record()
-	if err := clearDir(m.Dir); err != nil {
+	if err := mountable(m.Dir); err != nil {
 		return nil, err
-	}
-	if st, err := os.Stat(m.Dir); err != nil || !st.IsDir() {
-		return nil, api.WithHint(fmt.Errorf("mount on %s: no such directory: %w", m.Dir, atoll.ErrNotExist), "mkdir -p "+m.Dir)
 	}
 	if far, err := f.attachFar(ctx, m); far != nil || err != nil {
 		return far, err
@@ -169,7 +173,7 @@ func (f *fileMounts) attach(ctx context.Context, m *fileMount) (*mounted, error)
 		} else {
 			o.Versions = f.versions(m.Name, stay.rec)
 		}
-		mount, err = fuse.New(files, m.Dir, o)
+		mount, err = fuse.Replace(m.Dir, o, func(dir string, o fuse.Options) (*fuse.Mount, error) { return fuse.New(files, dir, o) })
 	}
 	if err != nil {
 		stay.leave()
@@ -179,15 +183,18 @@ func (f *fileMounts) attach(ctx context.Context, m *fileMount) (*mounted, error)
 	return &mounted{mount, stay}, nil
 }
 
-// clearDir takes away what a server that died has left mounted on a directory.
-func clearDir(dir string) error {
+// mountable checks that a directory is there, with no mount of Atoll on it but a dead one.
+func mountable(dir string) error {
 	switch name, served := fuse.Found(dir, answerWait); {
-	case name == "":
-		return nil
 	case served:
 		return api.WithHint(fmt.Errorf("mount on %s: another process has %s there: %w", dir, name, atoll.ErrExist), "umount "+dir)
+	case name != "":
+		return nil
 	}
-	return fuse.Clear(dir)
+	if st, err := os.Stat(dir); err != nil || !st.IsDir() {
+		return api.WithHint(fmt.Errorf("mount on %s: no such directory: %w", dir, atoll.ErrNotExist), "mkdir -p "+dir)
+	}
+	return nil
 }
 
 // versions shows the versions of a file system in its mount.
@@ -264,6 +271,7 @@ func (f *fileMounts) serve(m *fileMount, now *mounted) {
 	for {
 		if now == nil {
 			if now = f.again(m); now == nil {
+				f.clear(m)
 				return
 			}
 		}
@@ -271,11 +279,37 @@ func (f *fileMounts) serve(m *fileMount, now *mounted) {
 			return
 		}
 		m.set(nil, "the file system was restored or lost")
-		if err := now.Abort(); err != nil {
-			f.s.log.Warn("old mount not ended", "dir", m.Dir, "err", err)
-		}
-		now.stay.leave()
+		f.end(now, true)
 		now = nil
+	}
+}
+
+// end ends a mount, whoever uses it. With keep it stays in the tree; only root could put
+// another in its place.
+func (f *fileMounts) end(now *mounted, keep bool) {
+	defer now.stay.leave()
+	if keep && os.Getuid() == 0 {
+		err := now.Cut()
+		if err == nil {
+			return
+		}
+		f.s.log.Warn("mount not cut; programs see the directory below it", "dir", now.Dir(), "err", err)
+	}
+	if now.Unmount(false) == nil {
+		return
+	}
+	if err := now.Abort(); err != nil {
+		f.s.log.Warn("mount not ended", "dir", now.Dir(), "err", err)
+	}
+}
+
+// clear takes away what is left of a mount that has ended, unless it is to be made again.
+func (f *fileMounts) clear(m *fileMount) {
+	if name, served := fuse.Found(m.Dir, answerWait); m.keep || name == "" || served {
+		return
+	}
+	if err := fuse.Clear(m.Dir); err != nil {
+		f.s.log.Warn("mount not ended", "dir", m.Dir, "err", err)
 	}
 }
 
@@ -313,12 +347,7 @@ func (f *fileMounts) watch(m *fileMount, now *mounted) (over bool) {
 	for {
 		select {
 		case <-m.end:
-			if err := now.Unmount(false); err != nil {
-				if err = now.Abort(); err != nil {
-					f.s.log.Warn("mount not ended", "dir", m.Dir, "err", err)
-				}
-			}
-			now.stay.leave()
+			f.end(now, m.keep)
 			return true
 		case <-now.Done(): // by umount
 			now.stay.leave()
@@ -369,14 +398,14 @@ func (f *fileMounts) sorted() []*fileMount {
 	return list
 }
 
-// stop ends all mounts and keeps the list.
+// stop ends all mounts and keeps the list. They give errors until the next start.
 func (f *fileMounts) stop() error {
 	f.mu.Lock()
 	list := f.sorted()
 	f.by = nil
 	f.mu.Unlock()
 	for _, m := range list {
-		m.finish()
+		m.finish(!f.s.opts.Demo) // which never starts again
 	}
 	f.cancel()
 	for _, m := range list {
@@ -494,7 +523,7 @@ func (b *backend) UnmountFiles(ctx context.Context, r *atollv1.UnmountRequest) (
 	m.mu.Unlock()
 	if now == nil || r.Force { // it is being made again, or to end in any case
 		f.forget(m)
-		m.finish()
+		m.finish(false)
 	} else if err := now.Unmount(false); err != nil {
 		return nil, api.WithHint(err, "close what uses it (fuser -m "+m.Dir+"), or add --force")
 	}

@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -116,13 +117,21 @@ func send(conn net.Conn, p []byte) error {
 }
 
 // Relay mounts on a directory what Serve serves at the other end of a connection, which
-// it takes over. Only root can.
+// it takes over; in the place of what was cut there, as Replace. Only root can.
 func Relay(conn net.Conn, dir string, o Options) (*Mount, error) {
+	m, err := Replace(dir, o, func(dir string, o Options) (*Mount, error) { return startRelay(conn, dir, o) })
+	if err != nil {
+		return nil, errors.Join(err, conn.Close())
+	}
+	return m, nil
+}
+
+func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
 	fail := func(err error) (*Mount, error) {
-		return nil, errors.Join(fmt.Errorf("mount %s: %w", dir, err), conn.Close())
+		return nil, fmt.Errorf("mount %s: %w", dir, err)
 	}
 	if os.Getuid() != 0 {
 		return fail(fmt.Errorf("a file system that another server has open needs root here: %w", atoll.ErrDenied))
@@ -139,7 +148,7 @@ func Relay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	if err := unix.Mount(o.Name, dir, kernelType, flags, data); err != nil {
 		return fail(errors.Join(err, unix.Close(dev)))
 	}
-	m := &Mount{dir: dir, log: o.Log.With("mount", dir), done: make(chan struct{}), lost: make(chan struct{})}
+	m := &Mount{dir: dir, log: o.Log.With("mount", cmp.Or(o.meant, dir)), done: make(chan struct{}), lost: make(chan struct{})}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	r := relay{m: m, dev: dev, conn: conn}
 	r.locks.nodes = map[uint64]bool{}

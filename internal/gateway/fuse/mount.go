@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,7 +45,8 @@ type Options struct {
 
 	Log *slog.Logger
 
-	far bool // the kernel is another machine's
+	far   bool   // the kernel is another machine's
+	meant string // the directory that Replace moves it to
 }
 
 // Mount is a mounted file system.
@@ -74,7 +76,7 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	m := &Mount{dir: dir, log: o.Log.With("mount", dir), done: make(chan struct{})}
+	m := &Mount{dir: dir, log: o.Log.With("mount", cmp.Or(o.meant, dir)), done: make(chan struct{})}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	r := m.attach(f, o)
 	server, err := gofuse.NewServer(r, dir, mountOptions(o, r.asks))
@@ -208,13 +210,20 @@ type place struct {
 // find looks for the topmost mount of a file system of Atoll on a directory, which it
 // does not touch: nobody may be there to answer. nil: there is none.
 func find(dir string) (at *place) {
+	if at = topmost(dir); at == nil {
+		at = topmost(resolved(dir))
+	}
+	if at != nil && at.kind != kernelType {
+		return nil
+	}
+	return at
+}
+
+func topmost(dir string) (at *place) {
 	for p := range places() {
 		if p.dir == dir {
 			at = &p
 		}
-	}
-	if at != nil && at.kind != kernelType {
-		return nil
 	}
 	return at
 }
@@ -389,13 +398,24 @@ const control = "/sys/fs/fuse/connections"
 // cut has the kernel end the connection.
 func (m *Mount) cut() error { return cut(m.dir, m.minor) }
 
-// Cut ends the mount but leaves it in the tree: programs get errors there, until Clear.
+// Cut ends the mount but leaves it in the tree: programs get errors there, until Clear or
+// Replace, which are for root.
 func (m *Mount) Cut() error {
-	err := m.cut()
-	if err == nil {
-		m.wg.Wait()
+	select {
+	case <-m.done: // its number may be another's by now
+	default:
+		if err := m.cut(); err != nil {
+			return err
+		}
 	}
-	return err
+	if !m.ended(10 * time.Second) {
+		return fmt.Errorf("end the mount on %s: requests are under way: %w", m.dir, atoll.ErrBusy)
+	}
+	if m.mirror != nil {
+		m.mirror.open(false)
+	}
+	m.wg.Wait()
+	return nil
 }
 
 func cut(dir string, minor int) error {

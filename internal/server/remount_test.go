@@ -1,0 +1,194 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/files"
+	"github.com/atollstore/atoll/internal/gateway/fuse"
+)
+
+func needFUSE(t *testing.T) {
+	t.Helper()
+	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
+		t.Skip("needs root and /dev/fuse")
+	}
+}
+
+func makeFiles(t *testing.T, s *Server, name, redundancy string) {
+	t.Helper()
+	if _, err := (&backend{s: s}).CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs", Redundancy: redundancy}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// mountPoint is a directory that has no mount after the test, and nothing written to it.
+func mountPoint(t *testing.T) string {
+	dir := t.TempDir()
+	t.Cleanup(func() {
+		_ = fuse.Clear(dir) // if there is one
+		if list, err := os.ReadDir(dir); err != nil || len(list) > 0 {
+			t.Errorf("below the mount there are %v, %v", list, err)
+		}
+	})
+	return dir
+}
+
+func mountFiles(t *testing.T, s *Server, name, path, dir string) string {
+	t.Helper()
+	if _, err := (&backend{s: s}).MountFiles(t.Context(), &atollv1.MountRequest{Name: name, Path: path, Dir: dir}); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func unmountFiles(t *testing.T, s *Server, dir string) {
+	t.Helper()
+	if _, err := (&backend{s: s}).UnmountFiles(t.Context(), &atollv1.UnmountRequest{Dir: dir, Force: true}); err != nil {
+		t.Fatal(err)
+	}
+	if name, _ := fuse.Found(dir, time.Second); name != "" {
+		t.Errorf("%s is still on %s", name, dir)
+	}
+}
+
+// writeSynced makes a file, durably.
+func writeSynced(name string, text []byte) error {
+	f, err := os.Create(name)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(text)
+	return errors.Join(err, f.Sync(), f.Close())
+}
+
+// shows waits until a mount is served and has a file with a text.
+func shows(t *testing.T, dir, name, text string) {
+	t.Helper()
+	eventually(t, dir+" shows "+text, func() bool {
+		_, served := fuse.Found(dir, patience)
+		got, err := os.ReadFile(filepath.Join(dir, name))
+		return served && err == nil && string(got) == text
+	})
+}
+
+// knock makes a directory again and again whatever the errors, until the returned function is
+// called. Where the kernel leaves a moment between two mounts it does nothing.
+func knock(t *testing.T, dir string) (stop func()) {
+	if !mountsBeneath(t) {
+		return func() {}
+	}
+	var wg sync.WaitGroup
+	end := make(chan struct{})
+	wg.Go(func() {
+		for {
+			select {
+			case <-end:
+				return
+			case <-time.After(50 * time.Microsecond):
+				_ = os.Mkdir(filepath.Join(dir, "knock"), 0o755)
+			}
+		}
+	})
+	return sync.OnceFunc(func() { close(end); wg.Wait() })
+}
+
+// mountsBeneath tells whether this is Linux 6.5 or later.
+func mountsBeneath(t *testing.T) bool {
+	text, err := os.ReadFile("/proc/sys/kernel/osrelease")
+	var major, minor int
+	if _, serr := fmt.Sscanf(string(text), "%d.%d", &major, &minor); err != nil || serr != nil {
+		t.Fatal(err, serr)
+	}
+	return major > 6 || major == 6 && minor >= 5
+}
+
+// A mount is made again after a restore and a restart, with its options. Programs get errors
+// meanwhile, and never reach the directory below.
+func TestMountMadeAgain(t *testing.T) {
+	needFUSE(t)
+	t.Parallel()
+	below, data := mountPoint(t), testDir(t)
+	dir := filepath.Join(t.TempDir(), "link") // the kernel lists it by another name
+	s := start(t, testConfig(t, data), Options{})
+	makeFiles(t, s, "photos", "")
+	if err := os.Symlink(below, dir); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := (&backend{s: s}).MountFiles(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: dir, Flags: "noexec"}); err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(dir, "f")
+	if err := writeSynced(file, []byte("monday")); err != nil {
+		t.Fatal(err)
+	}
+	backup(t, client(t, s), "monday", "photos")
+	open, err := os.OpenFile(file, os.O_WRONLY, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer open.Close()
+	if _, err := open.WriteString("tuesday"); err != nil {
+		t.Fatal(err)
+	}
+	stop := knock(t, dir)
+	defer stop()
+	if _, err := (&backend{s: s}).RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "photos@monday"}); err != nil {
+		t.Fatal(err)
+	}
+	shows(t, dir, "f", "monday")
+	if _, err := open.WriteString("late"); err == nil {
+		t.Error("wrote to a file that was open before the restore")
+	}
+	if err := os.WriteFile(file, []byte("wednesday"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	mustStop(t, s)
+	if err := os.WriteFile(filepath.Join(dir, "lost"), nil, 0o644); !errors.Is(err, syscall.ENOTCONN) {
+		t.Errorf("a file is made while the server is stopped: %v", err)
+	}
+	s = start(t, testConfig(t, data), Options{})
+	defer mustStop(t, s)
+	shows(t, dir, "f", "wednesday")
+	if flags, _ := fuse.Flags(dir); flags&syscall.MS_NOEXEC == 0 {
+		t.Error("its options are lost")
+	}
+	stop()
+	checkAll(t, s, "photos")
+	unmountFiles(t, s, dir)
+}
+
+// A mount that cannot be made again gives errors until it is unmounted.
+func TestMountThatStaysAway(t *testing.T) {
+	needFUSE(t)
+	t.Parallel()
+	dir := mountPoint(t)
+	s := start(t, testConfig(t, testDir(t)), Options{})
+	defer mustStop(t, s)
+	b := &backend{s: s}
+	makeFiles(t, s, "photos", "")
+	backup(t, client(t, s), "empty", "photos")
+	if err := files.At(client(t, s).Do, "photos").Mkdir(t.Context(), "2024", files.Attrs{}, false); err != nil {
+		t.Fatal(err)
+	}
+	mountFiles(t, s, "photos", "/2024", dir)
+	if _, err := b.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "photos@empty"}); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "told what is missing", func() bool {
+		r, err := b.ListFileMounts(t.Context(), nil)
+		return err == nil && strings.Contains(r.Mounts[0].State, `"2024"`)
+	})
+	if err := os.WriteFile(filepath.Join(dir, "lost"), nil, 0o644); !errors.Is(err, syscall.ENOTCONN) {
+		t.Errorf("a file is made: %v", err)
+	}
+	unmountFiles(t, s, dir)
+}
