@@ -94,6 +94,9 @@ func (c *Client) Do(ctx context.Context, method, address string, h http.Header, 
 			req.Body = http.NoBody
 		}
 	}
+	if b, ok := body.(interface{ Trailer() http.Header }); ok { // which it fills in at its end
+		req.Trailer = b.Trailer()
+	}
 	c.cred.set(req.Header)
 	if Forwarded(ctx) {
 		req.Header.Set(headerForwarded, "1")
@@ -188,6 +191,7 @@ func (c *Client) Proxy(w http.ResponseWriter, r *http.Request) {
 	p := httputil.ReverseProxy{
 		Rewrite: func(pr *httputil.ProxyRequest) {
 			pr.SetURL(to)
+			pr.Out.Trailer = pr.In.Trailer // not a copy: it is filled in when the body has come
 			pr.Out.Header.Del("Authorization")
 			pr.Out.Header.Set(headerForwarded, "1")
 		},

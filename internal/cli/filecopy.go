@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path"
 	"path/filepath"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -26,7 +26,8 @@ func (a *App) copyCommand() *cobra.Command {
 		Short: "Copy files to and from file systems",
 		Long: `Copy files and directories between this machine and file systems, or within
 these. A path in a file system is NAME[@VERSION]:/PATH; "-" is standard input or
-output. Times and permissions are kept.
+output. Times, permissions and symbolic links are kept. To and from this machine
+hard links become files of their own, and sockets, pipes and devices are left out.
 
 A file goes into TO if that is a directory. A directory becomes TO, or goes into
 it if TO ends in a slash; so the same command, given again after it was cut short,
@@ -67,12 +68,21 @@ type copied struct {
 }
 
 func (a *App) copyFiles(cmd *cobra.Command, from []string, to string, o files.CopyOptions) error {
+	if to == "-" && o.Verify {
+		return usagef("standard output cannot be read back; without --verify each piece is still verified as it comes")
+	}
 	dst, remote := parseFileSpec(to)
 	return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
 		p := a.NewProgress("cp", 0)
 		defer p.Done()
 		o.Begin = func(_ string, size int64) { p.total.Add(size) }
 		o.Add = p.Add
+		var warning sync.Mutex
+		o.Skip = func(name string) {
+			warning.Lock()
+			defer warning.Unlock()
+			fmt.Fprintf(a.Err, "%s is neither a file, a directory nor a link: left out\n", name)
+		}
 		job := copyJob{a: a, c: c, o: o, many: len(from) > 1}
 		for _, src := range from {
 			s, far := parseFileSpec(src)
@@ -148,9 +158,8 @@ func (j *copyJob) upload(ctx context.Context, from string, to fileSpec) error {
 		if to.into {
 			return usagef("want a name for what comes from standard input, such as %sname", to.String())
 		}
-		r := &counted{r: j.a.In, add: j.o.Add}
-		err := t.Put(ctx, to.path, r, -1, files.Attrs{})
-		j.add(files.Copied{Files: 1, Bytes: r.n})
+		r, err := files.UploadFrom(ctx, j.a.In, t, to.path, j.o)
+		j.add(r)
 		return err
 	}
 	list := []string{from}
@@ -209,7 +218,7 @@ func (j *copyJob) download(ctx context.Context, from fileSpec, to string) error 
 			return err
 		}
 		if to == "-" {
-			if err := j.print(ctx, t, p); err != nil {
+			if err := files.DownloadTo(ctx, t, p, j.a.Out, j.o); err != nil {
 				return err
 			}
 			continue
@@ -234,15 +243,6 @@ func (j *copyJob) download(ctx context.Context, from fileSpec, to string) error 
 	return nil
 }
 
-func (j *copyJob) print(ctx context.Context, t *files.Tree, p string) error {
-	r, err := t.Open(ctx, p, 0, -1)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(j.a.Out, &counted{r: r, add: j.o.Add})
-	return errors.Join(err, r.Close())
-}
-
 // within copies from one file system to another, inside the server.
 func (j *copyJob) within(ctx context.Context, from, to fileSpec) error {
 	src, dst := files.At(j.c.Do, from.name), files.At(j.c.Do, to.name)
@@ -256,35 +256,15 @@ func (j *copyJob) within(ctx context.Context, from, to fileSpec) error {
 		if err != nil {
 			return err
 		}
-		u, err := src.Usage(ctx, p)
-		if err != nil {
-			return err
-		}
 		at, err := j.place(ctx, dst, to, strings.TrimPrefix(path.Base("/"+p), "/"), e.Type == files.TypeDir)
 		if err != nil {
 			return err
 		}
-		j.o.Begin(p, u.Size)
-		if err := src.CopyTo(ctx, p, dst, at); err != nil {
+		r, err := files.Within(ctx, src, p, dst, at, j.o)
+		j.add(r)
+		if err != nil {
 			return err
 		}
-		j.o.Add(u.Size)
-		j.add(files.Copied{Files: u.Files, Bytes: u.Size})
 	}
 	return nil
-}
-
-// counted tells a progress how much was read.
-type counted struct {
-	r   io.Reader
-	n   int64
-	add func(int64)
-}
-
-// Read implements io.Reader.
-func (c *counted) Read(p []byte) (int, error) {
-	n, err := c.r.Read(p)
-	c.n += int64(n)
-	c.add(int64(n))
-	return n, err
 }

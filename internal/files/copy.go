@@ -38,6 +38,9 @@ type CopyOptions struct {
 	// concurrently.
 	Begin func(path string, size int64)
 	Add   func(n int64)
+	// Skip is called, also concurrently, for what a directory has that is neither a file, a
+	// directory nor a link, and is left out.
+	Skip func(path string)
 }
 
 // Copied is what a copy did.
@@ -74,6 +77,9 @@ func newCopier(t *Tree, o CopyOptions) *copier {
 	}
 	if o.Add == nil {
 		o.Add = func(int64) {}
+	}
+	if o.Skip == nil {
+		o.Skip = func(string) {}
 	}
 	return &copier{o: o, tree: t, slots: make(chan struct{}, o.Workers), room: make(chan struct{}, o.Workers)}
 }
@@ -115,6 +121,9 @@ func Upload(ctx context.Context, from string, t *Tree, to string, o CopyOptions)
 	if err != nil {
 		return Copied{}, local(err)
 	}
+	if !st.IsDir() && !st.Mode().IsRegular() {
+		return Copied{}, other(from)
+	}
 	g, sub := errgroup.WithContext(ctx)
 	g.SetLimit(c.o.Workers + 1)
 	if st.IsDir() {
@@ -129,6 +138,11 @@ func Upload(ctx context.Context, from string, t *Tree, to string, o CopyOptions)
 		})
 	}
 	return c.result(), err
+}
+
+// other is the error of what is named to be copied, and cannot be.
+func other(name string) error {
+	return fmt.Errorf("%s is neither a file, a directory nor a link: %w", name, atoll.ErrUnsupported)
 }
 
 // local gives an error of the local disk its kind.
@@ -228,7 +242,8 @@ func (c *copier) upload(ctx context.Context, g *errgroup.Group, from, to string,
 		a.Mode = nil
 		return c.try(ctx, func() error { return c.tree.Symlink(ctx, to, target, a) })
 	case !st.Mode().IsRegular():
-		return fmt.Errorf("%s is neither a file, a directory nor a link; leave it out: %w", from, atoll.ErrUnsupported)
+		c.o.Skip(from)
+		return nil
 	}
 	return c.uploadFile(ctx, from, to, st, old)
 }
@@ -384,6 +399,8 @@ func Download(ctx context.Context, t *Tree, from, to string, o CopyOptions) (Cop
 	switch e.Type {
 	case TypeDir:
 		err = c.downloadDir(sub, g, from, to, e)
+	case TypeOther:
+		err = other(t.name + ":/" + from)
 	default:
 		err = c.download(sub, from, to, e)
 	}
@@ -467,7 +484,8 @@ func (c *copier) download(ctx context.Context, from, to string, e Entry) error {
 	case TypeSymlink:
 		return c.downloadLink(to, e)
 	case TypeOther:
-		return fmt.Errorf("%s is neither a file, a directory nor a link; leave it out: %w", from, atoll.ErrUnsupported)
+		c.o.Skip(c.tree.name + ":/" + from)
+		return nil
 	}
 	st, err := os.Lstat(to)
 	if err == nil && !c.o.All && st.Mode().IsRegular() && st.Size() == e.Size && sameTime(st.ModTime(), e.Time) {

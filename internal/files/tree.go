@@ -19,7 +19,7 @@ import (
 
 // Do sends a request to a server: address is escaped and begins with a slash, size is
 // that of the body, -1 if it is not known. Its errors, also those that the server tells,
-// are of atoll's kinds.
+// are of atoll's kinds. What a body's method Trailer returns, if it has one, is sent after it.
 type Do func(ctx context.Context, method, address string, h http.Header, body io.Reader, size int64) (*http.Response, error)
 
 // Tree is a file system, or a version of one, on a server. It may be used concurrently.
@@ -267,6 +267,8 @@ func (t *Tree) Put(ctx context.Context, p string, r io.Reader, size int64, a Att
 		buf := make([]byte, b.Len())
 		n, _ := b.ReadAt(buf, b.Size()-int64(b.Len())) // cannot fail
 		h.Set("Content-Digest", Digest(Sum(buf[:n])))
+	} else if size < 0 {
+		r = &summed{r: r, trailer: http.Header{"Content-Digest": nil}}
 	}
 	resp, err := t.do(ctx, http.MethodPut, t.address(p, "parents"), h, r, size)
 	if err != nil {

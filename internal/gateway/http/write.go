@@ -1,6 +1,7 @@
 package http
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
@@ -287,7 +288,7 @@ func (q *request) receive(ino uint64, off, n int64) error {
 			got += int64(k)
 		}
 	}
-	want, ok := files.ParseDigest(q.r.Header.Get("Content-Digest"))
+	want, ok := files.ParseDigest(cmp.Or(q.r.Header.Get("Content-Digest"), q.r.Trailer.Get("Content-Digest")))
 	switch {
 	case q.r.ContentLength >= 0 && got != q.r.ContentLength, n >= 0 && got != n:
 		return fmt.Errorf("%d bytes came and not as many as were announced: %w", got, atoll.ErrInvalid)
