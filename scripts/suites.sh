@@ -5,6 +5,7 @@
 # names others. Of LTP all runs that is there of the groups about files but for scripts/ltp.txt.
 # PostgreSQL is killed while it writes, and the server below it. Last a program is built by Go
 # on the mount, with its sources, cache and all. ONLY="fsx postgres" names some of these.
+# What is not there is told, and a failure if ONLY names it.
 set -euo pipefail
 suites=${ATOLL_SUITES:?names no folder with the suites; see the head of scripts/suites.sh}
 suites=$(cd "$suites" && pwd)
@@ -119,12 +120,23 @@ gobuild() { # a program of this repository
   cmp ../atoll ../again
 }
 
-[ -x "$suites/pjdfstest/pjdfstest" ] && suite pjdfstest prove -j4 -r "$suites/pjdfstest/tests"
-[ -x "$suites/xfstests/ltp/fsx" ] && suite fsx "$suites/xfstests/ltp/fsx" -N "${OPS:-100000}" -q -S 0 file
-[ -x "$suites/xfstests/ltp/fsstress" ] && suite fsstress "$suites/xfstests/ltp/fsstress" -d . -n "${OPS:-100000}" -p 4
-[ -x "$suites/xfstests/src/fill" ] && suite xfstests xfstests
-[ -x "$suites/ltp/testcases/bin/open01" ] && suite ltp ltp
-[ -d /usr/lib/postgresql ] && suite postgres postgres
+absent=()
+optional() { # what it needs, name, command
+  if [ -x "$1" ]; then
+    suite "${@:2}"
+  elif [[ " ${ONLY:-$2} " == *" $2 "* ]]; then
+    printf '%-12s %-7s no %s\n' "$2" ABSENT "$1"
+    absent+=("$2")
+    [ -z "${ONLY:-}" ] || failed=1
+  fi
+}
+optional "$suites/pjdfstest/pjdfstest" pjdfstest prove -j4 -r "$suites/pjdfstest/tests"
+optional "$suites/xfstests/ltp/fsx" fsx "$suites/xfstests/ltp/fsx" -N "${OPS:-100000}" -q -S 0 file
+optional "$suites/xfstests/ltp/fsstress" fsstress "$suites/xfstests/ltp/fsstress" -d . -n "${OPS:-100000}" -p 4
+optional "$suites/xfstests/src/fill" xfstests xfstests
+optional "$suites/ltp/testcases/bin/open01" ltp ltp
+optional /usr/lib/postgresql postgres postgres
 suite gobuild gobuild
 "$atoll" check suites
+[ ${#absent[@]} = 0 ] || echo "not there, and so not run: ${absent[*]}"
 exit $failed
