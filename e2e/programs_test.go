@@ -2,7 +2,9 @@ package e2e_test
 
 import (
 	"errors"
+	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -49,13 +51,44 @@ func TestProgramsOnMount(t *testing.T) {
 	}
 	in("fio --name=v --size=16M --rw=randrw --bs=4k --verify=crc32c --fsync=64 --ioengine=psync --runtime=20 --output=/dev/null")
 
+	// Each is in the middle of a transaction, of which a part has reached its files.
+	var kill []func()
+	for _, mode := range []string{"delete", "truncate", "persist", "wal"} {
+		kill = append(kill, halfDone(t, filepath.Join(dir, mode+".db"), mode))
+	}
+	in("sync *.db *.db-journal *.db-wal")
 	s.kill()
+	for _, kill := range kill {
+		kill()
+	}
 	s.start()
 	s.mountedAgain(dir)
+	in("for f in delete.db truncate.db persist.db wal.db-wal; do test $(stat -c %s $f) -gt 200000; done")
 	if out := in(`for m in delete truncate persist wal; do sqlite3 $m.db "pragma integrity_check; select count(*) from t"; done; git -C clone status --short`); out != strings.Repeat("ok\n1334\n", 4) {
 		t.Errorf("after the crash: %s", out)
 	}
 	s.atoll("check", "work")
+}
+
+// halfDone has sqlite change more of a database than it keeps in memory, and not commit. It
+// waits then, until it is killed.
+func halfDone(t *testing.T, db, mode string) (kill func()) {
+	t.Helper()
+	var out syncBuffer
+	cmd := exec.Command("sqlite3", "-bail", db)
+	cmd.Stdout, cmd.Stderr = &out, &out
+	in, err := cmd.StdinPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	kill = func() { _, _ = cmd.Process.Kill(), cmd.Wait() }
+	t.Cleanup(kill)
+	fmt.Fprintf(in, "pragma journal_mode=%s; pragma cache_size=10; begin; delete from t where x%%2=0; insert into t select randomblob(1000) from t; select 'half';\n", mode)
+	eventually(t, "sqlite in a transaction", func() bool { return strings.Contains(out.String(), "half\n") })
+	return kill
 }
 
 // mountedAgain waits until a restarted server serves a mount. Looking at files does not

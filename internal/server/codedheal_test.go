@@ -62,7 +62,7 @@ func TestLostShardsAreRebuilt(t *testing.T) {
 // shardNodes lists the members of copysets that hold coded segments of cold.
 func shardNodes(t *testing.T, s *Server) (ids []atoll.NodeID) {
 	t.Helper()
-	rec, err := s.volumes.find(t.Context(), "cold")
+	rec, err := s.volumes.findAny(t.Context(), "cold")
 	if err != nil {
 		t.Fatal(err)
 	}

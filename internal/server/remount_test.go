@@ -23,9 +23,9 @@ func needFUSE(t *testing.T) {
 	}
 }
 
-func makeFiles(t *testing.T, s *Server, name, redundancy string) {
+func makeFiles(t *testing.T, s *Server, name string) {
 	t.Helper()
-	if _, err := (&backend{s: s}).CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs", Redundancy: redundancy}); err != nil {
+	if _, err := (&backend{s: s}).CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs"}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -119,7 +119,7 @@ func TestMountMadeAgain(t *testing.T) {
 	below, data := mountPoint(t), testDir(t)
 	dir := filepath.Join(t.TempDir(), "link") // the kernel lists it by another name
 	s := start(t, testConfig(t, data), Options{})
-	makeFiles(t, s, "photos", "")
+	makeFiles(t, s, "photos")
 	if err := os.Symlink(below, dir); err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +174,7 @@ func TestMountThatStaysAway(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	b := &backend{s: s}
-	makeFiles(t, s, "photos", "")
+	makeFiles(t, s, "photos")
 	backup(t, client(t, s), "empty", "photos")
 	if err := files.At(client(t, s).Do, "photos").Mkdir(t.Context(), "2024", files.Attrs{}, false); err != nil {
 		t.Fatal(err)
