@@ -1,6 +1,7 @@
 package http
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
@@ -136,30 +137,14 @@ func (q *request) makeAll(path string) (uint64, error) {
 	return a.Ino, err
 }
 
-// expects checks the conditions of a change.
-func (q *request) expects(p place) error {
-	match, none := q.r.Header.Get("If-Match"), q.r.Header.Get("If-None-Match")
-	tag := ""
-	if p.got {
-		tag = etag(&p.attr)
-	}
-	switch {
-	case match != "" && (tag == "" || match != "*" && !strings.Contains(match, tag)):
-		return q.about(q.path, fmt.Errorf("is not what If-Match says: %w", atoll.ErrConflict))
-	case none != "" && tag != "" && (none == "*" || strings.Contains(none, tag)):
-		return q.about(q.path, fmt.Errorf("is there already: %w", atoll.ErrConflict))
-	}
-	return nil
-}
-
 // put makes or replaces a file: a reader sees the old one or the new one, whole.
 func (q *request) put() error {
 	p, err := q.target(q.path)
 	if err == nil && p.got && p.attr.IsDir() {
 		err = q.about(q.path, fs.ErrIsDir)
 	}
-	if err == nil {
-		err = q.expects(p)
+	if err == nil { // before the body is sent in vain
+		err = q.about(q.path, q.expects(p))
 	}
 	if err != nil {
 		return err
@@ -169,9 +154,12 @@ func (q *request) put() error {
 		return err
 	}
 	if q.r.Header.Get(files.HeaderType) == files.TypeSymlink {
-		err = q.putLink(p, a)
+		err = q.putLink(&p, a)
 	} else {
-		err = q.putFile(p, a)
+		err = q.putFile(&p, a)
+	}
+	if err == nil {
+		err = q.c.Fsync(q.ctx, p.dir)
 	}
 	if err != nil {
 		return q.about(q.path, err)
@@ -184,7 +172,7 @@ func (q *request) put() error {
 	return nil
 }
 
-func (q *request) putLink(p place, a attrs) error {
+func (q *request) putLink(p *place, a attrs) error {
 	to, err := io.ReadAll(io.LimitReader(q.r.Body, fs.MaxTarget+1))
 	if err != nil {
 		return q.lost(err)
@@ -194,19 +182,21 @@ func (q *request) putLink(p place, a attrs) error {
 		return err
 	}
 	m.Target = string(to)
-	name := hidden()
-	in, err := q.c.Make(p.dir, name, m)
-	if err != nil {
-		return err
-	}
 	a.set.Fields &^= fs.SetMode
-	if err := q.apply(in.Ino, a); err != nil {
-		return errors.Join(err, q.c.Unlink(p.dir, name))
-	}
-	return q.publish(p.dir, name, p)
+	return q.change(p, func() error {
+		name := hidden()
+		in, err := q.c.Make(p.dir, name, m)
+		if err != nil {
+			return err
+		}
+		if err := q.apply(in.Ino, a); err != nil {
+			return errors.Join(err, q.c.Unlink(p.dir, name))
+		}
+		return q.publish(name, p)
+	})
 }
 
-func (q *request) putFile(p place, a attrs) error {
+func (q *request) putFile(p *place, a attrs) error {
 	mode := uint32(0o644)
 	if p.got {
 		mode = p.attr.Mode & 0o777
@@ -231,28 +221,36 @@ func (q *request) putFile(p place, a attrs) error {
 	if err := q.c.Fsync(q.ctx, in.Ino); err != nil { // before it has a name
 		return err
 	}
-	if !p.got {
-		_, err := q.c.Link(in.Ino, p.dir, p.name)
-		if err == nil {
-			return q.c.Fsync(q.ctx, p.dir)
+	return q.change(p, func() error {
+		if !p.got {
+			if _, err := q.c.Link(in.Ino, p.dir, p.name); err != fs.ErrExist {
+				return err
+			}
 		}
-		if err != fs.ErrExist {
+		name := hidden()
+		if _, err := q.c.Link(in.Ino, p.dir, name); err != nil {
 			return err
 		}
-	}
-	name := hidden()
-	if _, err := q.c.Link(in.Ino, p.dir, name); err != nil {
-		return err
-	}
-	return q.publish(p.dir, name, p)
+		return q.publish(name, p)
+	})
 }
 
-// publish renames what is ready to where it shall be, durably.
-func (q *request) publish(dir uint64, name string, p place) error {
-	if err := q.c.Rename(dir, name, p.dir, p.name, 0); err != nil {
-		return errors.Join(err, q.c.Unlink(dir, name))
+// publish renames what is ready to where it shall be, in the same directory.
+func (q *request) publish(name string, p *place) (err error) {
+	if !p.got {
+		if err = q.c.Rename(p.dir, name, p.dir, p.name, fs.RenameNoReplace); err == nil {
+			return nil
+		} else if err == fs.ErrExist { // by a mount, just now
+			err = q.again(p)
+		}
 	}
-	return q.c.Fsync(q.ctx, p.dir)
+	if err == nil {
+		err = q.c.Rename(p.dir, name, p.dir, p.name, 0)
+	}
+	if err != nil {
+		return errors.Join(err, q.c.Unlink(p.dir, name))
+	}
+	return nil
 }
 
 // hidden draws the name of something that is not ready.
@@ -270,30 +268,27 @@ func (q *request) lost(err error) error {
 // receive writes the body into a file from off on, and verifies its checksum and that it
 // has n bytes (n < 0: as many as come).
 func (q *request) receive(ino uint64, off, n int64) error {
-	buf := make([]byte, min(readAhead, max(q.r.ContentLength, 4096)))
-	control := nethttp.NewResponseController(q.w)
+	size := int64(readAhead)
+	if q.r.ContentLength >= 0 {
+		size = min(size, q.r.ContentLength+1) // to see its end, too
+	}
+	buf := make([]byte, size)
 	var sum uint32
 	got := int64(0)
-	for {
-		if err := control.SetReadDeadline(time.Now().Add(idle)); err != nil {
-			return err
-		}
-		k, err := io.ReadFull(q.r.Body, buf)
-		if err != nil && err != io.EOF && err != io.ErrUnexpectedEOF {
+	for more := true; more; {
+		k, err := q.fill(buf)
+		if more = err == nil; !more && err != io.EOF {
 			return q.lost(err)
 		}
 		if k > 0 {
 			sum = files.Extend(sum, buf[:k])
-			if werr := q.c.Write(q.ctx, ino, buf[:k], off+got, false); werr != nil {
-				return werr
+			if err := q.c.Write(q.ctx, ino, buf[:k], off+got, false); err != nil {
+				return err
 			}
 			got += int64(k)
 		}
-		if err != nil {
-			break
-		}
 	}
-	want, ok := files.ParseDigest(q.r.Header.Get("Content-Digest"))
+	want, ok := files.ParseDigest(cmp.Or(q.r.Header.Get("Content-Digest"), q.r.Trailer.Get("Content-Digest")))
 	switch {
 	case q.r.ContentLength >= 0 && got != q.r.ContentLength, n >= 0 && got != n:
 		return fmt.Errorf("%d bytes came and not as many as were announced: %w", got, atoll.ErrInvalid)
@@ -303,48 +298,78 @@ func (q *request) receive(ino uint64, off, n int64) error {
 	return nil
 }
 
+// fill reads the body until buf is full. Unlike io.ReadFull it tells the body's end, io.EOF,
+// from that of its connection, io.ErrUnexpectedEOF.
+func (q *request) fill(buf []byte) (n int, err error) {
+	control := nethttp.NewResponseController(q.w)
+	for n < len(buf) && err == nil {
+		if err := control.SetReadDeadline(time.Now().Add(idle)); err != nil {
+			return n, err
+		}
+		var k int
+		k, err = q.r.Body.Read(buf[n:])
+		n += k
+	}
+	return n, err
+}
+
 // patch writes a piece of a file, or changes attributes.
 func (q *request) patch() error {
 	a, err := q.wanted()
 	if err != nil {
 		return err
 	}
-	header := q.r.Header.Get("Content-Range")
-	if header == "" {
-		p, err := q.there(q.path, false)
-		if err == nil {
-			err = q.about(q.path, q.apply(p.attr.Ino, a))
+	var p place
+	var write func() error
+	if header := q.r.Header.Get("Content-Range"); header == "" {
+		write = func() error {
+			if !p.got {
+				return fs.ErrNotExist
+			}
+			return q.apply(p.attr.Ino, a)
 		}
-		if err == nil {
-			q.w.WriteHeader(nethttp.StatusNoContent)
+		p, err = q.there(q.path, false)
+	} else {
+		var first, last int64
+		if n, err := fmt.Sscanf(header, "bytes %d-%d/", &first, &last); n != 2 || err != nil || first < 0 || last < first || last >= fs.MaxFileSize {
+			return invalid("Content-Range", header)
 		}
-		return err
+		write = func() error { return q.writePart(&p, a, first, last-first+1) }
+		p, err = q.target(q.path)
 	}
-	var first, last int64
-	if n, err := fmt.Sscanf(header, "bytes %d-%d/", &first, &last); n != 2 || err != nil || first < 0 || last < first || last >= fs.MaxFileSize {
-		return invalid("Content-Range", header)
-	}
-	p, err := q.target(q.path)
 	if err != nil {
 		return err
 	}
+	if q.conditional() {
+		err = q.change(&p, write)
+	} else { // the pieces of a file come side by side
+		err = write()
+	}
+	if err == nil {
+		err = q.c.Fsync(q.ctx, p.attr.Ino)
+	}
+	if err != nil {
+		return q.about(q.path, err)
+	}
+	q.w.WriteHeader(nethttp.StatusNoContent)
+	return nil
+}
+
+// writePart writes the body into a file, which it makes if there is none.
+func (q *request) writePart(p *place, a attrs, off, n int64) error {
 	if !p.got {
 		m, err := q.make(p.dir, 0o600, a)
 		if err == nil {
 			p.attr, err = q.c.Make(p.dir, p.name, m)
 		}
 		if err == fs.ErrExist { // by the request for another piece
-			p.attr, err = q.c.Lookup(p.dir, p.name)
+			err = q.again(p)
 		}
 		if err != nil {
-			return q.about(q.path, err)
+			return err
 		}
 	}
-	if err := q.receive(p.attr.Ino, first, last-first+1); err != nil {
-		return q.about(q.path, err)
-	}
-	q.w.WriteHeader(nethttp.StatusNoContent)
-	return nil
+	return q.receive(p.attr.Ino, off, n)
 }
 
 // makeDir answers MKCOL.
@@ -357,6 +382,9 @@ func (q *request) makeDir() error {
 		ino, err := q.makeAll(q.path)
 		if err == nil {
 			err = q.apply(ino, a)
+		}
+		if err == nil {
+			err = q.c.Fsync(q.ctx, ino)
 		}
 		if err != nil {
 			return q.about(q.path, err)
@@ -423,18 +451,23 @@ func (q *request) move() error {
 	if q.r.Header.Get("Overwrite") == "F" {
 		flags = fs.RenameNoReplace
 	}
-	err = q.apply(from.attr.Ino, a)
-	if err == nil {
-		err = q.c.Fsync(q.ctx, from.attr.Ino)
-	}
-	if err == nil {
-		err = q.c.Rename(from.dir, from.name, to.dir, to.name, flags)
-	}
+	err = q.change(&from, func() error {
+		if !from.got {
+			return fs.ErrNotExist
+		}
+		if err := q.apply(from.attr.Ino, a); err != nil {
+			return err
+		}
+		if err := q.c.Fsync(q.ctx, from.attr.Ino); err != nil {
+			return err
+		}
+		return q.c.Rename(from.dir, from.name, to.dir, to.name, flags)
+	}, to)
 	if err == nil {
 		err = q.c.Fsync(q.ctx, to.dir)
 	}
 	if err != nil {
-		return q.about(path, err)
+		return q.about(q.path, fmt.Errorf("move to /%s: %w", path, err))
 	}
 	q.w.WriteHeader(nethttp.StatusCreated)
 	return nil
@@ -446,18 +479,17 @@ func (q *request) delete() error {
 	if err == nil && p.name == "" {
 		err = q.about(q.path, fmt.Errorf("the root cannot be removed: %w", atoll.ErrInvalid))
 	}
-	if err == nil {
-		err = q.expects(p)
-	}
 	if err != nil {
 		return err
 	}
-	if p.attr.IsDir() && q.r.URL.Query().Has("all") {
-		err = q.clear(p.attr.Ino)
-	}
-	if err == nil {
-		err = q.unlink(p.dir, p.name, &p.attr)
-	}
+	err = q.change(&p, func() error {
+		if p.got && p.attr.IsDir() && q.r.URL.Query().Has("all") {
+			if err := q.clear(p.attr.Ino); err != nil {
+				return err
+			}
+		}
+		return q.unlink(p.dir, p.name, &p.attr)
+	})
 	if err == nil {
 		err = q.c.Fsync(q.ctx, p.dir)
 	}
