@@ -27,6 +27,9 @@ type file struct {
 	append bool
 	mac    *macFile // not nil: it never changes
 	pieces pieces   // of a temporary one
+	// still is shared by the calls that write, and kept by the one that makes a Mac file
+	// of it. Nobody waits for it.
+	still sync.RWMutex
 
 	mu    sync.Mutex // guards the fields below
 	visit *Visit     // for which ino was found
@@ -148,6 +151,31 @@ func (s *Service) file(ctx context.Context, id string, write bool) (*handle, tre
 	return h, t, ino, err
 }
 
+// writable is file for a call that changes the contents, and ends with h.file.still.RUnlock.
+func (s *Service) writable(ctx context.Context, id string) (*handle, tree, uint64, error) {
+	h, t, ino, err := s.file(ctx, id, true)
+	if err == nil && !h.file.still.TryRLock() {
+		err = fail(mimei.ErrReadOnly, "the file is becoming a Mac file, and those do not change")
+	}
+	return h, t, ino, err
+}
+
+// freeze keeps all other calls from changing a temporary file. thaw lets them again,
+// unless the file has got a name meanwhile.
+func (h *handle) freeze(t tree, ino uint64) (thaw func(), err error) {
+	if !h.file.still.TryLock() {
+		return nil, fail(mimei.ErrConflict, "another call is changing the file; wait for its answer")
+	}
+	return func() {
+		if h.seat.over() {
+			return
+		}
+		if a, err := t.Attr(ino); err == nil && a.Nlink == 0 {
+			h.file.still.Unlock()
+		}
+	}, nil
+}
+
 func (s *Service) mayUse(ctx context.Context, h *handle, write bool) error {
 	if h.file == nil {
 		return fail(mimei.ErrType, "the handle is of a database, not of a file")
@@ -196,6 +224,9 @@ func (s *Service) locate(ctx context.Context, sid, mmfsid string, want uint64) (
 	p := &spot{x: x, leave: func() {}}
 	var mid, ver string
 	if h != nil {
+		if f := h.file; f != nil && (f.mac != nil || f.path == "") { // its seat is where the files of all users lie
+			return nil, fail(mimei.ErrType, "the handle is of a Mac file or a temporary one, not of a file system")
+		}
 		mid, p.number = h.mid, h.number
 	} else {
 		mid, ver, _ = strings.Cut(mmfsid, ":")
@@ -338,10 +369,11 @@ func position(start, size int64) (int64, error) {
 // MFSetData writes data at an offset; -1 appends. It returns how many bytes that
 // were, which is all of them.
 func (c calls) MFSetData(ctx context.Context, fsid string, data []byte, start int64) (int, error) {
-	h, t, ino, err := c.s.file(ctx, fsid, true)
+	h, t, ino, err := c.s.writable(ctx, fsid)
 	if err != nil {
 		return 0, err
 	}
+	defer h.file.still.RUnlock()
 	pos := start
 	if start == -1 || h.file.append {
 		pos = files.Append
@@ -591,10 +623,11 @@ func (c calls) MFTruncate(ctx context.Context, fsid string, size int64) error {
 	if size < 0 {
 		return fail(mimei.ErrArg, "size %d is negative", size)
 	}
-	h, t, ino, err := c.s.file(ctx, fsid, true)
+	h, t, ino, err := c.s.writable(ctx, fsid)
 	if err != nil {
 		return err
 	}
+	defer h.file.still.RUnlock()
 	if err := h.untype(t, ino); err != nil {
 		return err
 	}
@@ -617,10 +650,11 @@ func (c calls) MFSync(ctx context.Context, fsid string) error {
 // MFSetObject replaces the contents by a value, at one moment: bytes and strings as
 // they are, others as JSON that keeps their types.
 func (c calls) MFSetObject(ctx context.Context, fsid string, obj any) error {
-	h, t, ino, err := c.s.file(ctx, fsid, true)
+	h, t, ino, err := c.s.writable(ctx, fsid)
 	if err != nil {
 		return err
 	}
+	defer h.file.still.RUnlock()
 	var text []byte
 	kind := ""
 	switch x := obj.(type) {

@@ -213,6 +213,11 @@ func (c calls) MFTemp2MacFile(ctx context.Context, fsid, mid string) (string, er
 	if h.file.path != "" {
 		return "", fail(mimei.ErrArg, "the handle is of no temporary file")
 	}
+	thaw, err := h.freeze(t, ino)
+	if err != nil {
+		return "", err
+	}
+	defer thaw()
 	var r *record
 	if mid != "" {
 		if _, r, err = c.s.medium(ctx, fsid, mid, mimei.RightWrite); err != nil {
@@ -325,6 +330,11 @@ func (c calls) MFOpenMacFile(ctx context.Context, sid, mid, fileid string) (stri
 	}
 	if fileid, err = c.s.macidFor(ctx, fileid); err != nil {
 		return "", err
+	}
+	if mid == "" {
+		if err := c.s.madeBy(ctx, x, fileid); err != nil {
+			return "", err
+		}
 	}
 	v, m, _, err := c.s.openMac(ctx, x, mid, fileid)
 	if err != nil {

@@ -103,6 +103,21 @@ func (s *Service) medium(ctx context.Context, sid, mid string, want uint64) (*se
 	return x, r, err
 }
 
+// madeBy fails unless the session's user has made a Mac file, or is an administrator. Only
+// their handles do without a medium whose rights are asked in every call.
+func (s *Service) madeBy(ctx context.Context, x *session, id string) error {
+	if x.admin {
+		return nil
+	}
+	return s.book(ctx, func(tx *db.Tx) error {
+		made, err := tx.SHas(keyUp(id), []byte(x.uid))
+		if err == nil && !made {
+			err = fail(mimei.ErrNotExist, "you have made no file %q; name a medium that refers to it", shorten(id))
+		}
+		return err
+	})
+}
+
 // MMSetRight sets the rights of everyone and the groups, with member "", or of one
 // user.
 func (c calls) MMSetRight(ctx context.Context, sid, mid, member string, right uint64) error {
