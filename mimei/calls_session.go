@@ -29,7 +29,9 @@ func (c *Client) LoginWithPPT(ppt string) (*LoginReply, error) {
 }
 
 // SignPPT makes a passport of the session's user that holds for some hours, with
-// names and values of the caller's; "App" names an application.
+// names and values of the caller's; "App" names an application, which counts for its
+// author and for administrators. With a "CertFor" other than "Self" the sessions of the
+// passport are no administrator's, and sign none.
 func (c *Client) SignPPT(sid string, m map[string]string, period int) (string, error) {
 	return ask[string](c, "SignPPT", sid, m, period)
 }

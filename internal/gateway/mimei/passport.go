@@ -19,13 +19,14 @@ import (
 
 // Names in a passport.
 const (
-	pptFor     = "CertFor" // "Self", or an application
+	pptFor     = "CertFor" // forSelf, or an application
 	pptUser    = "Userid"
 	pptName    = "Name"
 	pptCluster = "NodeId"
 	pptExpires = "Expires"
 	pptApp     = "App"
 
+	forSelf     = "Self"
 	maxPassport = 10 * 365 * 24 // hours
 )
 
@@ -46,7 +47,7 @@ func (s *Service) sign(ctx context.Context, name string, extra map[string]string
 	if err != nil {
 		return "", err
 	}
-	m := map[string]any{pptFor: "Self"}
+	m := map[string]any{pptFor: forSelf}
 	for k, v := range extra {
 		m[k] = v
 	}
@@ -105,15 +106,47 @@ func (c calls) LoginWithPPT(ctx context.Context, ppt string) (*mimei.LoginReply,
 	if err != nil {
 		return nil, err
 	}
-	return c.s.begin(&session{uid: m[pptUser], name: u.Name, admin: u.Admin && m[pptFor] == "Self", app: m[pptApp]})
+	x := &session{uid: m[pptUser], name: u.Name, limited: m[pptFor] != forSelf}
+	x.admin = u.Admin && !x.limited
+	if x.app = m[pptApp]; x.app != "" && !u.Admin {
+		author, err := c.s.authorOf(ctx, x.app)
+		if err != nil {
+			return nil, err
+		}
+		if author != x.uid { // users write their passports themselves
+			x.app = ""
+		}
+	}
+	return c.s.begin(x)
+}
+
+// authorOf returns the uid of who has made an application; "" if its id is no mid that
+// is known here. Of the names of media anybody could take one.
+func (s *Service) authorOf(ctx context.Context, app string) (string, error) {
+	if !isDigest(app) {
+		return "", nil
+	}
+	r, err := s.record(ctx, app)
+	if errors.Is(err, mimei.ErrNotExist) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	return r.Author, nil
 }
 
 // SignPPT makes a passport of the session's user that holds for some hours, with
-// names and values of the caller's; "App" names an application.
+// names and values of the caller's; "App" names an application, which counts for its
+// author and for administrators. With a "CertFor" other than "Self" the sessions of the
+// passport are no administrator's, and sign none.
 func (c calls) SignPPT(ctx context.Context, sid string, m map[string]string, period int) (string, error) {
 	x, err := c.s.known(sid)
 	if err != nil {
 		return "", err
+	}
+	if x.limited {
+		return "", fail(mimei.ErrRight, "the session's passport is not for %q, so it signs no others", forSelf)
 	}
 	return c.s.sign(ctx, x.name, m, period)
 }

@@ -14,9 +14,11 @@ import (
 
 // session is a user who has logged in, or the guest, who always has.
 type session struct {
-	id, uid, name, app string
-	admin, guest       bool
-	used               atomic.Int64 // when, in ns since 1970
+	id, uid, name string
+	app           string // the application that it speaks for
+	admin, guest  bool
+	limited       bool         // by a passport that is for something else than the user
+	used          atomic.Int64 // when, in ns since 1970
 
 	handles map[string]*handle // guarded by Service.mu
 }
