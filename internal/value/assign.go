@@ -82,6 +82,10 @@ func mismatch(dst reflect.Value, x any) error {
 
 // describe is what people call a value, shortened.
 func describe(x any) string {
+	switch x.(type) {
+	case []byte, []any, map[string]any: // whose text may be very long
+		return typeName(reflect.TypeOf(x))
+	}
 	s := fmt.Sprintf("%v", x)
 	if len(s) > 40 {
 		s = s[:40] + "…"

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"math"
 
 	"github.com/atollstore/atoll/internal/atoll"
 )
@@ -74,37 +75,48 @@ func detach(x any, fn func([]byte) any) any {
 }
 
 // Unpack reads a packed value into a plain one, which keeps b.
-func Unpack(b []byte) (any, error) {
+func Unpack(b []byte) (any, error) { return Limit(math.MaxInt).Unpack(b) }
+
+// Unpack is that function, and ErrTooLarge for more values.
+func (l Limit) Unpack(b []byte) (any, error) {
 	if len(b) < 4 || uint64(binary.BigEndian.Uint32(b)) > uint64(len(b)-4) {
 		return nil, fmt.Errorf("a packed value of %d bytes is cut short: %w", len(b), atoll.ErrInvalid)
 	}
 	n := 4 + binary.BigEndian.Uint32(b)
-	x, err := Unmarshal(b[4:n])
+	x, err := l.Unmarshal(b[4:n])
 	if err != nil {
 		return nil, err
 	}
-	return attach(x, b[n:])
+	return (&tail{raw: b[n:]}).attach(x)
+}
+
+// tail is the bytes behind the JSON. It stands for no more than it has.
+type tail struct {
+	raw  []byte
+	used uint64
 }
 
 // attach puts the bytes in their places.
-func attach(x any, raw []byte) (_ any, err error) {
+func (t *tail) attach(x any) (_ any, err error) {
 	switch x := x.(type) {
 	case []any:
 		for i := range x {
-			if x[i], err = attach(x[i], raw); err != nil {
+			if x[i], err = t.attach(x[i]); err != nil {
 				return nil, err
 			}
 		}
 	case map[string]any:
 		if ref, ok := x[rawName].(string); ok && len(x) == 1 {
 			var off, n uint64
-			if _, err := fmt.Sscanf(ref, "%d:%d", &off, &n); err != nil || off > uint64(len(raw)) || n > uint64(len(raw))-off {
-				return nil, fmt.Errorf("bytes %q of %d: %w", ref, len(raw), atoll.ErrInvalid)
+			size := uint64(len(t.raw))
+			if _, err := fmt.Sscanf(ref, "%d:%d", &off, &n); err != nil || off > size || n > size-max(off, t.used) {
+				return nil, fmt.Errorf("bytes %.40q of %d, of which %d are used: %w", ref, size, t.used, atoll.ErrInvalid)
 			}
-			return raw[off : off+n : off+n], nil
+			t.used += n
+			return t.raw[off : off+n : off+n], nil
 		}
 		for k := range x {
-			if x[k], err = attach(x[k], raw); err != nil {
+			if x[k], err = t.attach(x[k]); err != nil {
 				return nil, err
 			}
 		}

@@ -238,6 +238,40 @@ func Unmarshal(text []byte) (any, error) {
 	return unpack(x)
 }
 
+// Limit is how many values a text from a stranger may have, names in maps included. A
+// value takes up to a hundred times more memory than text.
+type Limit int
+
+// Unmarshal is that function, and ErrTooLarge for a text with more values.
+func (l Limit) Unmarshal(text []byte) (any, error) {
+	if err := l.check(text); err != nil {
+		return nil, err
+	}
+	return Unmarshal(text)
+}
+
+// check counts the signs that a value follows.
+func (l Limit) check(text []byte) error {
+	if len(text) <= int(l) {
+		return nil
+	}
+	left, quoted := l, false
+	for i := 0; i < len(text) && left >= 0; i++ {
+		switch c := text[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			quoted = !quoted
+		case !quoted && (c == ',' || c == ':' || c == '[' || c == '{'):
+			left--
+		}
+	}
+	if left < 0 {
+		return fmt.Errorf("read JSON: more than %d values: %w", l, atoll.ErrTooLarge)
+	}
+	return nil
+}
+
 func unpack(x any) (_ any, err error) {
 	switch x := x.(type) {
 	case json.Number:

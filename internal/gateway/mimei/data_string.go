@@ -95,7 +95,7 @@ func (c calls) Mset(ctx context.Context, dbsid string, pairs ...any) error {
 	for i := range keys {
 		k, ok := pairs[2*i].(string)
 		if !ok {
-			return fail(mimei.ErrArg, "key %v is no string", pairs[2*i])
+			return fail(mimei.ErrArg, "key number %d is no string", i+1)
 		}
 		keys[i], values[i] = k, pairs[2*i+1]
 	}
@@ -225,7 +225,7 @@ func (c calls) Strlen(ctx context.Context, dbsid, key string) (int64, error) {
 func (c calls) Append(ctx context.Context, dbsid, key string, value any) (n int64, err error) {
 	more, err := valueOf(value)
 	if err == nil && more.Tag() > db.Text {
-		err = fail(mimei.ErrArg, "%v is neither text nor bytes", value)
+		err = fail(mimei.ErrArg, "what is to be appended is neither text nor bytes")
 	}
 	if err != nil {
 		return 0, err

@@ -120,6 +120,7 @@ func (h *host) take(ctx context.Context, q question) {
 	h.mu.running[q.ID] = cancel
 	h.mu.Unlock()
 	h.wg.Go(func() {
+		defer h.s.survive(h.nc)
 		a := &response{}
 		err := h.do(ctx, &q, a)
 		a.ID, a.Error = q.ID, failureOf(err)

@@ -132,17 +132,21 @@ type unpacker struct {
 	refs    []referred // what later values may refer to, by number
 	classes [][]string // the fields of each class
 	size    int        // values so far, those that references repeat included
+	bytes   int        // in their texts
 }
 
 // referred is a value that others may refer to.
 type referred struct {
 	value any
 	size  int // how many values it has in it; 0 while it is being read
+	bytes int
 }
 
 const (
 	maxDepth = 100
-	maxSize  = 10_000_000
+	maxBatch = 1000 // calls in one message
+	// maxAhead is for how many values room is made before they have come.
+	maxAhead = 64
 )
 
 func (u *unpacker) fail(why string) {
@@ -150,6 +154,15 @@ func (u *unpacker) fail(why string) {
 		u.err = fail(mimei.ErrArg, "this is no hprose: %s, %d bytes before its end", why, len(u.b))
 	}
 	u.b = nil
+}
+
+// count adds to what the message stands for. With references that can be far more than
+// was sent.
+func (u *unpacker) count(values, bytes int) {
+	u.size, u.bytes = u.size+values, u.bytes+bytes
+	if u.err == nil && (u.size > int(maxValues) || u.bytes > maxRequest) {
+		u.b, u.err = nil, fail(mimei.ErrTooLarge, "a request may have %d values and %d MiB, with what its references repeat", maxValues, maxRequest>>20)
+	}
 }
 
 func (u *unpacker) byte() byte {
@@ -205,34 +218,32 @@ func (u *unpacker) length(end byte) int {
 	return n
 }
 
-// refer notes a value that others may refer to.
-func (u *unpacker) refer(x any) any {
-	u.refs = append(u.refs, referred{x, 1})
+// refer notes a value of some bytes that others may refer to.
+func (u *unpacker) refer(x any, bytes int) any {
+	u.refs = append(u.refs, referred{x, 1, bytes})
+	u.count(0, bytes)
 	return x
 }
 
 // begin notes a list or map, to which nothing in it may refer; end ends it.
-func (u *unpacker) begin(x any) (end func()) {
-	i, before := len(u.refs), u.size
-	u.refs = append(u.refs, referred{x, 0})
-	return func() {
-		u.refs[i].size = u.size - before + 1
+func (u *unpacker) begin() (end func(any) any) {
+	i, size, bytes := len(u.refs), u.size, u.bytes
+	u.refs = append(u.refs, referred{})
+	return func(x any) any {
+		u.refs[i] = referred{x, u.size - size + 1, u.bytes - bytes}
 		u.expect('}')
+		return x
 	}
 }
 
-// again is the value that a reference means. References to references can stand
-// for far more than was sent, so what they repeat counts.
+// again is the value that a reference means.
 func (u *unpacker) again() any {
 	n, err := strconv.Atoi(u.until(';'))
 	if err != nil || n < 0 || n >= len(u.refs) || u.refs[n].size == 0 {
 		u.fail("a reference to nothing")
 		return nil
 	}
-	if u.size += u.refs[n].size; u.size > maxSize {
-		u.fail("it has too many values")
-		return nil
-	}
+	u.count(u.refs[n].size-1, u.refs[n].bytes)
 	return u.refs[n].value
 }
 
@@ -240,7 +251,7 @@ func (u *unpacker) value() any {
 	if u.depth++; u.depth > maxDepth {
 		u.fail("it is nested too deep")
 	}
-	u.size++
+	u.count(1, 0)
 	defer func() { u.depth-- }()
 	switch c := u.byte(); c {
 	case '0', '1', '2', '3', '4', '5', '6', '7', '8', '9':
@@ -266,16 +277,18 @@ func (u *unpacker) value() any {
 		_, n := utf8.DecodeRune(u.b)
 		return string(u.take(n))
 	case 's':
-		return u.refer(u.text())
+		s := u.text()
+		return u.refer(s, len(s))
 	case 'b':
 		p := bytes.Clone(u.take(u.length('"')))
 		u.expect('"')
-		return u.refer(p)
+		return u.refer(p, len(p))
 	case 'g':
 		u.expect('{')
-		return u.refer(u.until('}'))
+		s := u.until('}')
+		return u.refer(s, len(s))
 	case 'D', 'T':
-		return u.refer(u.time(c))
+		return u.refer(u.time(c), 0)
 	case 'a':
 		return u.list()
 	case 'm':
@@ -346,32 +359,36 @@ func (u *unpacker) time(c byte) time.Time {
 }
 
 func (u *unpacker) list() any {
-	list := make([]any, u.length('{'))
-	end := u.begin(list)
-	for i := range list {
-		list[i] = u.value()
+	n, end := u.length('{'), u.begin()
+	list := make([]any, 0, min(n, maxAhead))
+	for len(list) < n && u.err == nil {
+		list = append(list, u.value())
 	}
-	end()
-	return list
+	return end(list)
 }
 
 func (u *unpacker) mapping() any {
-	n := u.length('{')
-	m := make(map[string]any, min(n, 1024))
-	end := u.begin(m)
-	for range n {
-		k := u.value()
-		m[fmt.Sprint(k)] = u.value()
+	n, end := u.length('{'), u.begin()
+	m := make(map[string]any, min(n, maxAhead))
+	for ; n > 0 && u.err == nil; n-- {
+		switch k := u.value().(type) {
+		case []any, map[string]any:
+			u.fail("a list or map as a key")
+		case []byte:
+			m[string(k)] = u.value()
+		default:
+			m[fmt.Sprint(k)] = u.value()
+		}
 	}
-	end()
-	return m
+	return end(m)
 }
 
 func (u *unpacker) class() {
 	u.text() // its name
-	fields := make([]string, u.length('{'))
-	for i := range fields {
-		fields[i], _ = u.value().(string)
+	var fields []string
+	for n := u.length('{'); n > 0 && u.err == nil; n-- {
+		name, _ := u.value().(string)
+		fields = append(fields, name)
 	}
 	u.expect('}')
 	u.classes = append(u.classes, fields)
@@ -383,13 +400,14 @@ func (u *unpacker) object() any {
 		u.fail("an object of no class")
 		return nil
 	}
-	m := make(map[string]any, len(u.classes[i]))
-	end := u.begin(m)
+	m, end := map[string]any{}, u.begin()
 	for _, field := range u.classes[i] {
+		if u.count(1, len(field)); u.err != nil {
+			break
+		}
 		m[field] = u.value()
 	}
-	end()
-	return m
+	return end(m)
 }
 
 // hprose answers a message: one call, several, or the question which there are.
@@ -404,7 +422,11 @@ func (s *Service) hprose(ctx context.Context, msg []byte) []byte {
 		return out.Bytes()
 	}
 	u.expect('C')
-	for u.err == nil {
+	for n := 0; u.err == nil; n++ {
+		if n == maxBatch || out.Len() > maxRequest {
+			u.err = fail(mimei.ErrTooLarge, "a message may have %d calls, and %d MiB of answers; the rest was not done", maxBatch, maxRequest>>20)
+			break
+		}
 		name, _ := u.value().(string)
 		u.refs = nil
 		args := []any{}

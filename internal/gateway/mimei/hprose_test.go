@@ -47,9 +47,6 @@ func FuzzHprose(f *testing.F) {
 		if u.err != nil {
 			return
 		}
-		if u.size > 1<<20 {
-			return // references to references
-		}
 		p := &packer{}
 		p.value(x)
 		u = &unpacker{b: p.Bytes()}

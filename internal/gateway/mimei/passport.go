@@ -70,7 +70,7 @@ func (s *Service) verify(ctx context.Context, ppt string) (map[string]string, er
 	if err != nil || serr != nil || len(signature) != ed25519.SignatureSize {
 		return nil, bad("is no passport")
 	}
-	x, err := value.Unmarshal(text)
+	x, err := maxValues.Unmarshal(text)
 	m, ok := x.(map[string]any)
 	if err != nil || !ok {
 		return nil, bad("is no passport")

@@ -149,7 +149,7 @@ func (c calls) SessionInfo(_ context.Context, sid string) (*mimei.SessionInfo, e
 func (c calls) Register(ctx context.Context, par ...string) (string, error) {
 	var who struct{ Name, Password, Email, Sid string }
 	if len(par) == 1 {
-		m, err := value.Unmarshal([]byte(par[0]))
+		m, err := maxValues.Unmarshal([]byte(par[0]))
 		if err == nil {
 			err = value.Assign(&who, m)
 		}

@@ -8,6 +8,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"runtime/debug"
+	"strings"
 	"sync"
 	"time"
 
@@ -21,6 +23,8 @@ import (
 const (
 	// maxRequest bounds the bytes of a request.
 	maxRequest = 64 << 20
+	// maxValues bounds the values in it.
+	maxValues = value.Limit(1 << 20)
 	// maxAtOnce bounds the calls that one connection has under way.
 	maxAtOnce = 64
 	// silence is how long a WebSocket may say nothing; it is asked at half time.
@@ -125,7 +129,7 @@ func (s *Service) httpCall(w http.ResponseWriter, r *http.Request) (any, error) 
 	}
 	args := []any{}
 	if len(text) > 0 {
-		x, err := value.Unmarshal(text)
+		x, err := maxValues.Unmarshal(text)
 		if err != nil {
 			return nil, err
 		}
@@ -207,6 +211,7 @@ func (c *socket) serve(ctx context.Context, answer int, handle func(ctx context.
 		reply := cmp.Or(answer, kind)
 		c.wg.Go(func() {
 			defer func() { <-c.slots }()
+			defer c.s.survive(c.conn)
 			var l loan
 			defer func() { l.buf.Release() }()
 			if out := handle(context.WithValue(ctx, loanKey{}, &l), kind, msg); out != nil {
@@ -214,6 +219,19 @@ func (c *socket) serve(ctx context.Context, answer int, handle func(ctx context.
 			}
 		})
 	}
+}
+
+// survive ends a connection, not the process, when a call met a fault of ours. It is deferred.
+func (s *Service) survive(conn io.Closer) {
+	p := recover()
+	if p == nil {
+		return
+	}
+	if text, ok := p.(string); ok && strings.HasPrefix(text, "assertion") {
+		panic(p)
+	}
+	s.log.Error("a call failed badly; please report it", "err", p, "stack", string(debug.Stack()))
+	_ = conn.Close()
 }
 
 // loan is memory that a call has until its reply is sent.
@@ -283,12 +301,12 @@ func (s *Service) serveSocket(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Service) message(ctx context.Context, kind int, text []byte) [][]byte {
-	read, write := value.Unmarshal, func(x any) ([][]byte, error) {
+	read, write := maxValues.Unmarshal, func(x any) ([][]byte, error) {
 		text, err := value.Marshal(x)
 		return [][]byte{text}, err
 	}
 	if kind == websocket.BinaryMessage {
-		read, write = value.Unpack, value.PackParts
+		read, write = maxValues.Unpack, value.PackParts
 	}
 	var q struct {
 		ID   any
@@ -308,7 +326,9 @@ func (s *Service) message(ctx context.Context, kind int, text []byte) [][]byte {
 	reply, err := write(out)
 	if err != nil {
 		out = replyOf(nil, fmt.Errorf("answer %s: %w", q.Call, err))
-		out["id"] = q.ID
+		if _, err := value.Plain([]any{q.ID}); err == nil {
+			out["id"] = q.ID
+		}
 		reply, _ = write(out)
 	}
 	return reply
