@@ -52,14 +52,31 @@ func (s *Server) hostMiMei(service *mimei.Service) {
 
 // Login implements mimei.Backend.
 func (m mimeiBackend) Login(ctx context.Context, name, password string) (mimei.User, error) {
-	who, err := m.b.Login(ctx, name, password)
-	return mimei.User{Name: who.Name, Admin: who.Root}, err
+	u, missing := m.User(ctx, name) // first, so that its mark is no newer than the password
+	if _, err := m.b.Login(ctx, name, password); err != nil {
+		return mimei.User{}, err
+	}
+	return u, missing
 }
 
 // User implements mimei.Backend.
 func (m mimeiBackend) User(ctx context.Context, name string) (mimei.User, error) {
 	u, err := m.b.s.cat.User(ctx, name)
-	return mimei.User{Name: u.Name, Admin: u.Admin || u.Name == catalog.Root}, err
+	return mimeiUser(u), err
+}
+
+// Users implements mimei.Backend.
+func (m mimeiBackend) Users(ctx context.Context) (map[string]mimei.User, error) {
+	all, err := m.b.s.cat.Users(ctx)
+	out := make(map[string]mimei.User, len(all))
+	for _, u := range all {
+		out[u.Name] = mimeiUser(u)
+	}
+	return out, err
+}
+
+func mimeiUser(u catalog.User) mimei.User {
+	return mimei.User{Name: u.Name, Admin: u.Admin || u.Name == catalog.Root, Mark: fmt.Sprint(u.Created.UnixNano(), " ", u.Hash)}
 }
 
 // Register implements mimei.Backend.
@@ -89,7 +106,7 @@ func (m mimeiBackend) Find(ctx context.Context, name string) (mimei.Medium, erro
 	if err == nil && rec.Kind == catalog.KindVolume {
 		err = fmt.Errorf("%q is a volume: %w", name, atoll.ErrNotExist)
 	}
-	return mimei.Medium{Name: rec.Name, Owner: rec.Owner, Kind: mimei.Kind(rec.Kind), Split: rec.Props[propKeyspace] == "split"}, err
+	return mimei.Medium{ID: rec.ID.String(), Name: rec.Name, Owner: rec.Owner, Kind: mimei.Kind(rec.Kind), Split: rec.Props[propKeyspace] == "split"}, err
 }
 
 // Remove implements mimei.Backend.

@@ -16,6 +16,8 @@ type Backend interface {
 	Login(ctx context.Context, name, password string) (User, error)
 	// User finds a user by name; ErrNotExist.
 	User(ctx context.Context, name string) (User, error)
+	// Users returns all, by name.
+	Users(ctx context.Context) (map[string]User, error)
 	// Register makes a user; ErrExist.
 	Register(ctx context.Context, name, password string) error
 
@@ -57,11 +59,14 @@ const (
 type User struct {
 	Name  string
 	Admin bool
+	// Mark is a secret that changes with the password, and when another gets the name.
+	Mark string
 }
 
 // Medium is a medium that is there, or is to be made.
 type Medium struct {
 	Name, Owner, Description string
+	ID                       string // of one that is there; never used twice
 	Kind                     Kind
 	Split                    bool // a database whose types have keys of their own
 }

@@ -137,10 +137,8 @@ func (s *Service) database(ctx context.Context, id string, write bool) (*handle,
 	if write {
 		want = mimei.RightWrite
 	}
-	if !h.trusted {
-		if _, err := s.allowed(ctx, h.session, h.mid, want); err != nil {
-			return nil, nil, err
-		}
+	if err := s.may(ctx, h, want); err != nil {
+		return nil, nil, err
 	}
 	if write && h.number != 0 {
 		return nil, nil, fail(mimei.ErrReadOnly, "versions do not change; open cur to write")
@@ -153,6 +151,15 @@ func (s *Service) database(ctx context.Context, id string, write bool) (*handle,
 		return nil, nil, err
 	}
 	return h, v.DB, nil
+}
+
+// may checks the rights on the database of a handle.
+func (s *Service) may(ctx context.Context, h *handle, want uint64) error {
+	if h.trusted {
+		return nil
+	}
+	_, err := s.allowed(ctx, h.session, h.mid, want)
+	return err
 }
 
 // elsewhere says that a call has to be done at the server that has the database open.
@@ -285,13 +292,19 @@ func (c calls) Begin(ctx context.Context, dbsid string, timeout int) error {
 	return nil
 }
 
-// endTx takes the transaction from a handle.
-func (s *Service) endTx(ctx context.Context, id string) (*db.Txn, error) {
+// endTx takes the transaction from a handle. It stays if it is to be committed and the
+// right to write has been taken away since it began.
+func (s *Service) endTx(ctx context.Context, id string, commit bool) (*db.Txn, error) {
 	h, err := s.handle(id)
 	if err != nil {
 		return nil, err
 	}
 	if h.file == nil && h.number == 0 {
+		if commit {
+			if err := s.may(ctx, h, mimei.RightWrite); err != nil {
+				return nil, err
+			}
+		}
 		v, err := h.seat.take(ctx)
 		if err == nil {
 			err = h.stays(v)
@@ -319,7 +332,7 @@ func (c calls) Commit(ctx context.Context, dbsid string, id ...string) error {
 			return err
 		}
 	}
-	tx, err := c.s.endTx(ctx, dbsid)
+	tx, err := c.s.endTx(ctx, dbsid, true)
 	if err != nil {
 		return err
 	}
@@ -340,7 +353,7 @@ func (c calls) Commit(ctx context.Context, dbsid string, id ...string) error {
 
 // Rollback ends a transaction without a change.
 func (c calls) Rollback(ctx context.Context, dbsid string) error {
-	tx, err := c.s.endTx(ctx, dbsid)
+	tx, err := c.s.endTx(ctx, dbsid, false)
 	if err == nil {
 		tx.Rollback()
 	}

@@ -3,6 +3,8 @@ package mimei
 import (
 	"context"
 	"crypto/ed25519"
+	"crypto/hmac"
+	"crypto/sha256"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -25,21 +27,22 @@ const (
 	pptCluster = "NodeId"
 	pptExpires = "Expires"
 	pptApp     = "App"
+	pptMark    = "Mark" // of the user when it was signed
 
 	forSelf     = "Self"
 	maxPassport = 10 * 365 * 24 // hours
 )
 
 // sign makes a passport of a user for some hours.
-func (s *Service) sign(ctx context.Context, name string, extra map[string]string, hours int) (string, error) {
+func (s *Service) sign(ctx context.Context, u User, extra map[string]string, hours int) (string, error) {
 	if hours <= 0 || hours > maxPassport {
 		return "", fail(mimei.ErrArg, "%d hours: want 1 to %d", hours, maxPassport)
 	}
-	key, err := s.key(ctx, name)
+	key, err := s.key(ctx, u.Name)
 	if err != nil {
 		return "", err
 	}
-	uid, err := s.uid(ctx, name)
+	uid, err := s.uid(ctx, u.Name)
 	if err != nil {
 		return "", err
 	}
@@ -51,7 +54,7 @@ func (s *Service) sign(ctx context.Context, name string, extra map[string]string
 	for k, v := range extra {
 		m[k] = v
 	}
-	m[pptUser], m[pptName], m[pptCluster] = uid, name, cluster.ID
+	m[pptUser], m[pptName], m[pptCluster], m[pptMark] = uid, u.Name, cluster.ID, markOf(key, u)
 	m[pptExpires] = time.Now().Add(time.Duration(hours) * time.Hour).UTC()
 	text, err := value.Marshal(m)
 	if err != nil {
@@ -61,52 +64,56 @@ func (s *Service) sign(ctx context.Context, name string, extra map[string]string
 	return enc.EncodeToString(text) + "." + enc.EncodeToString(ed25519.Sign(key, text)), nil
 }
 
-// verify returns what a passport says. ErrAuth when it is not in force here.
-func (s *Service) verify(ctx context.Context, ppt string) (map[string]string, error) {
+// markOf stands for the mark of a user, and tells nothing of it.
+func markOf(key ed25519.PrivateKey, u User) string {
+	mac := hmac.New(sha256.New, key.Seed())
+	mac.Write([]byte(u.Mark))
+	return digest(mac.Sum(nil))
+}
+
+// verify returns what a passport says, and its user. ErrAuth when it is not in force here.
+func (s *Service) verify(ctx context.Context, ppt string) (says map[string]string, u User, err error) {
 	bad := func(why string) error { return fail(mimei.ErrAuth, "the passport %s", why) }
 	body, sig, _ := strings.Cut(ppt, ".")
 	text, err := base64.RawURLEncoding.DecodeString(body)
 	signature, serr := base64.RawURLEncoding.DecodeString(sig)
 	if err != nil || serr != nil || len(signature) != ed25519.SignatureSize {
-		return nil, bad("is no passport")
+		return nil, u, bad("is no passport")
 	}
 	x, err := maxValues.Unmarshal(text)
 	m, ok := x.(map[string]any)
 	if err != nil || !ok {
-		return nil, bad("is no passport")
+		return nil, u, bad("is no passport")
 	}
 	name, _ := m[pptName].(string)
 	key, err := s.key(ctx, name)
 	if err != nil {
-		return nil, err
+		return nil, u, err
 	}
 	if !ed25519.Verify(key.Public().(ed25519.PublicKey), text, signature) {
-		return nil, bad("was not signed by its user here")
+		return nil, u, bad("was not signed by its user here")
 	}
 	if until, _ := m[pptExpires].(time.Time); time.Now().After(until) {
-		return nil, bad("ended on " + until.Format(time.DateTime))
+		return nil, u, bad("ended on " + until.Format(time.DateTime))
 	}
-	out := map[string]string{}
+	says = map[string]string{}
 	for k, v := range m {
-		out[k] = fmt.Sprint(v)
+		says[k] = fmt.Sprint(v)
 	}
-	return out, nil
+	u, err = s.backend.User(ctx, name)
+	if errors.Is(err, atoll.ErrNotExist) || err == nil && says[pptMark] != markOf(key, u) {
+		err = bad(fmt.Sprintf("has ended: user %q was removed, or has another password", name))
+	}
+	return says, u, err
 }
 
 // LoginWithPPT begins a session with a passport.
 func (c calls) LoginWithPPT(ctx context.Context, ppt string) (*mimei.LoginReply, error) {
-	m, err := c.s.verify(ctx, ppt)
+	m, u, err := c.s.verify(ctx, ppt)
 	if err != nil {
 		return nil, err
 	}
-	u, err := c.s.backend.User(ctx, m[pptName])
-	if errors.Is(err, atoll.ErrNotExist) {
-		return nil, fail(mimei.ErrAuth, "the passport's user %q is gone", m[pptName])
-	}
-	if err != nil {
-		return nil, err
-	}
-	x := &session{uid: m[pptUser], name: u.Name, limited: m[pptFor] != forSelf}
+	x := &session{uid: m[pptUser], name: u.Name, user: u, limited: m[pptFor] != forSelf}
 	x.admin = u.Admin && !x.limited
 	if x.app = m[pptApp]; x.app != "" && !u.Admin {
 		author, err := c.s.authorOf(ctx, x.app)
@@ -148,13 +155,13 @@ func (c calls) SignPPT(ctx context.Context, sid string, m map[string]string, per
 	if x.limited {
 		return "", fail(mimei.ErrRight, "the session's passport is not for %q, so it signs no others", forSelf)
 	}
-	return c.s.sign(ctx, x.name, m, period)
+	return c.s.sign(ctx, x.user, m, period)
 }
 
 // RequestService tells what the user of a passport may ask of this cluster: the terms of
 // each service (GrantService).
 func (c calls) RequestService(ctx context.Context, ppt string) (map[string]map[string]string, error) {
-	m, err := c.s.verify(ctx, ppt)
+	m, _, err := c.s.verify(ctx, ppt)
 	if err != nil {
 		return nil, err
 	}

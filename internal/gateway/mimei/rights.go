@@ -52,10 +52,8 @@ func newRight(right uint64) uint64 {
 // who may not even know of it, it does not exist.
 func (s *Service) allowed(ctx context.Context, x *session, mid string, want uint64) (*record, error) {
 	r, err := s.record(ctx, mid)
-	if e := (*mimei.Error)(nil); errors.As(err, &e) && e.Code == mimei.ErrNotExist {
-		if err = s.adopt(ctx, x, mid); err == nil {
-			r, err = s.record(ctx, mid)
-		}
+	if errors.Is(err, mimei.ErrNotExist) || err == nil && r.Name != "" {
+		r, err = s.adopt(ctx, x, mid, r)
 	}
 	if err != nil {
 		return nil, err

@@ -21,6 +21,8 @@ const (
 	slowTimeout = 6 * time.Hour
 	// followPeriod is how often media of other clusters are fetched again.
 	followPeriod = time.Hour
+	// usersPeriod is how often sessions are compared with their users.
+	usersPeriod = 2 * time.Second
 	// maxSessions and maxHandles bound what clients may keep open; the second is
 	// for each session.
 	maxSessions = 100_000
@@ -82,6 +84,7 @@ func Open(o Options) *Service {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.wg.Go(func() { s.tidy(ctx) })
+	s.wg.Go(func() { s.followUsers(ctx) })
 	s.wg.Go(func() { s.follow(ctx, followPeriod) })
 	return s
 }

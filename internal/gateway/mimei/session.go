@@ -18,6 +18,7 @@ type session struct {
 	app           string // the application that it speaks for
 	admin, guest  bool
 	limited       bool         // by a passport that is for something else than the user
+	user          User         // as it was at the login
 	used          atomic.Int64 // when, in ns since 1970
 
 	handles map[string]*handle // guarded by Service.mu
@@ -85,6 +86,48 @@ func (s *Service) endSession(ctx context.Context, x *session) {
 	}
 }
 
+// followUsers ends the sessions of users who have changed.
+func (s *Service) followUsers(ctx context.Context) {
+	t := time.NewTicker(usersPeriod)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+		}
+		if err := s.dismiss(ctx); err != nil && ctx.Err() == nil {
+			s.log.DebugContext(ctx, "users of sessions not looked at; trying again", "err", err)
+		}
+	}
+}
+
+// dismiss ends the sessions of users who are gone, have another password, or are
+// administrators no more.
+func (s *Service) dismiss(ctx context.Context) error {
+	var all []*session // first, so that none is newer than what is known of its user
+	s.mu.Lock()
+	for _, x := range s.mu.sessions {
+		if !x.guest {
+			all = append(all, x)
+		}
+	}
+	s.mu.Unlock()
+	if len(all) == 0 {
+		return nil
+	}
+	users, err := s.backend.Users(ctx)
+	if err != nil {
+		return err
+	}
+	for _, x := range all {
+		if u, there := users[x.name]; !there || u.Mark != x.user.Mark || x.user.Admin && !u.Admin {
+			s.endSession(ctx, x)
+		}
+	}
+	return nil
+}
+
 // Login begins a session: of a guest, with a passport, or with name and password,
 // which "byname" may follow.
 func (c calls) Login(ctx context.Context, pa ...string) (*mimei.LoginReply, error) {
@@ -112,7 +155,7 @@ func (c calls) Login(ctx context.Context, pa ...string) (*mimei.LoginReply, erro
 	if err != nil {
 		return nil, err
 	}
-	return c.s.begin(&session{uid: uid, name: u.Name, admin: u.Admin})
+	return c.s.begin(&session{uid: uid, name: u.Name, admin: u.Admin, user: u})
 }
 
 // Logout ends a session with its handles, transactions and temporary files.

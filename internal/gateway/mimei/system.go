@@ -44,6 +44,7 @@ var (
 type record struct {
 	Mid     string            `json:"mid"`
 	Name    string            `json:"name"`   // of the medium, if that was not made by MMCreate
+	ID      string            `json:"id"`     // of that medium, since names are used again
 	Author  string            `json:"author"` // uid
 	Owner   string            `json:"owner"`  // name of that user
 	App     string            `json:"app"`
@@ -269,32 +270,57 @@ func (s *Service) uid(ctx context.Context, name string) (string, error) {
 	return digest(sum[:]), nil
 }
 
-// adopt makes a record of a medium that was made by another door, and whose mid is
-// its name. Only its owner and administrators find it so.
-func (s *Service) adopt(ctx context.Context, x *session, name string) error {
+// is reports whether the record is of a medium. The first records had no ID.
+func (r *record) is(m Medium) bool { return r.ID == m.ID || r.ID == "" }
+
+// adopt returns the record of a medium that was made by another door, and whose mid is
+// its name. Those doors also give the name to other media, and the medium to other
+// owners; then the record there is, old, is void. Only the owner and administrators get a new one.
+func (s *Service) adopt(ctx context.Context, x *session, name string, old *record) (*record, error) {
 	missing := fail(mimei.ErrNotExist, "there is no medium %q", shorten(name))
-	if x.guest || isDigest(name) || strings.HasPrefix(name, home) {
-		return missing
+	if old == nil && (x.guest || isDigest(name) || name == rootMid || strings.HasPrefix(name, home)) {
+		return nil, missing
 	}
 	m, err := s.backend.Find(ctx, name)
-	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) || err == nil && m.Owner != x.name && !x.admin {
-		return missing
-	}
-	if err != nil {
-		return err
+	switch {
+	case errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid):
+		return nil, missing
+	case err != nil:
+		return nil, err
+	case old != nil && old.is(m) && old.Owner == m.Owner:
+		return old, nil
+	case m.Owner != x.name && !x.admin:
+		return nil, missing
 	}
 	uid, err := s.uid(ctx, m.Owner)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	r := &record{Mid: name, Name: name, Author: uid, Owner: m.Owner, Type: mimei.Database, Right: newRight(0), Created: time.Now().UTC()}
+	r := &record{Mid: name, Name: name, ID: m.ID, Author: uid, Owner: m.Owner, Type: mimei.Database, Right: newRight(0), Created: time.Now().UTC()}
 	if m.Kind == KindFS {
 		r.Type = mimei.FileSystem
 	}
-	return s.note(ctx, func(tx *db.Tx) error {
-		if _, err := load(tx, name); err == nil {
-			return nil // another was quicker
+	if old != nil && !old.is(m) {
+		s.closeAll(ctx, name) // they are of the other medium
+	}
+	err = s.note(ctx, func(tx *db.Tx) error {
+		switch old, err := load(tx, name); {
+		case err != nil && !errors.Is(err, mimei.ErrNotExist):
+			return err
+		case err != nil || !old.is(m):
+			tx.Del(db.Hash, keyRefs(name))
+			tx.Del(db.Hash, keyVers(name))
+		case old.Owner == m.Owner:
+			r = old // another was quicker
+		default:
+			r.Created, r.Last, r.Parent, r.Restoring = old.Created, old.Last, old.Parent, old.Restoring
 		}
+		s.remember(r)
 		return store(tx, r)
 	})
+	if err != nil {
+		s.forget(name)
+		return nil, err
+	}
+	return r, nil
 }

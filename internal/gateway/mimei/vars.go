@@ -133,5 +133,9 @@ func (s *Service) localPassport(ctx context.Context, args []string) (any, error)
 		}
 		hours = n
 	}
-	return s.sign(ctx, rootUser, nil, hours)
+	root, err := s.backend.User(ctx, rootUser)
+	if err != nil {
+		return nil, err
+	}
+	return s.sign(ctx, root, nil, hours)
 }
