@@ -2,6 +2,7 @@ package mimei
 
 import (
 	"context"
+	"crypto/cipher"
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
@@ -44,6 +45,7 @@ type Service struct {
 	log       *slog.Logger
 	functions map[string]function
 	tries     tries
+	seal      cipher.AEAD       // of tickets
 	system    *seat             // the database with what is known of all media
 	turns     [64]chan struct{} // of those who change versions, by mid
 
@@ -75,6 +77,7 @@ func Open(o Options) *Service {
 	for i := range s.turns {
 		s.turns[i] = make(chan struct{}, 1)
 	}
+	s.seal = newSeal()
 	s.functions = functions(calls{s})
 	s.system = newSeat(s.openSystem)
 	s.mu.guest = &session{guest: true, handles: map[string]*handle{}}

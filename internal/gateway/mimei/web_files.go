@@ -1,6 +1,10 @@
 package mimei
 
 import (
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/rand"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"html"
@@ -10,11 +14,62 @@ import (
 	"strings"
 	"time"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/mimei"
 )
 
 // Files for browsers: /mm/MID[:VER]/PATH of a file system, and /mf?mmsid=HANDLE of an
 // open file. Without ?sid=SESSION the rights are those of a guest.
+//
+// A page is its author's, and its scripts can read its address. So none run where that has
+// a session or a handle, which is as good as its session. A browser is led from there to
+// /mm/TICKET@MID[:VER]/PATH, where links between the files work, too. A ticket is the id of
+// the session, sealed so that it is good for this door and this medium alone.
+
+// The sandboxes of pages, which keep them apart from this address's own.
+const (
+	withScripts    = "sandbox allow-scripts allow-forms allow-popups allow-downloads"
+	withoutScripts = "sandbox allow-downloads"
+)
+
+// newSeal makes what seals tickets, which end with the server as sessions do.
+func newSeal() cipher.AEAD {
+	var key [32]byte
+	rand.Read(key[:])
+	block, err := aes.NewCipher(key[:])
+	atoll.Assert(err == nil, "key of tickets: %v", err)
+	seal, err := cipher.NewGCMWithRandomNonce(block)
+	atoll.Assert(err == nil, "seal of tickets: %v", err)
+	return seal
+}
+
+// ticket makes the ticket of a session for a medium.
+func (s *Service) ticket(sid, mid string) string {
+	return hex.EncodeToString(s.seal.Seal(nil, nil, []byte(sid), []byte(mid)))
+}
+
+// address returns what a request for /mm names. Names of media have no "@".
+func (s *Service) address(r *http.Request) (sid, mid, ver string, err error) {
+	ticket, where, sealed := strings.Cut(r.PathValue("mid"), "@")
+	if !sealed {
+		where = ticket
+	}
+	mid, ver, _ = strings.Cut(where, ":")
+	if _, err := s.session(mid); err == nil {
+		return "", "", "", fail(mimei.ErrArg, "want a mid in the address; handles are for /mf")
+	}
+	if !sealed {
+		return r.URL.Query().Get("sid"), mid, ver, nil
+	}
+	b, err := hex.DecodeString(ticket)
+	if err == nil {
+		b, err = s.seal.Open(nil, nil, b, []byte(mid))
+	}
+	if err != nil {
+		return "", "", "", fail(mimei.ErrSession, "the ticket has ended, or is not for this medium")
+	}
+	return string(b), mid, ver, nil
+}
 
 // seeker reads a file for http.ServeContent.
 type seeker struct {
@@ -62,8 +117,11 @@ func (s *Service) serveMedium(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer s.calls.Done()
-	sid, mid, ver := r.URL.Query().Get("sid"), r.PathValue("mid"), ""
-	mid, ver, _ = strings.Cut(mid, ":")
+	sid, mid, ver, err := s.address(r)
+	if err != nil {
+		refuse(w, err)
+		return
+	}
 	path := "/" + r.PathValue("path")
 	c := calls{s}
 	id, err := c.openForWeb(r, sid, mid, ver, path)
@@ -77,11 +135,18 @@ func (s *Service) serveMedium(w http.ResponseWriter, r *http.Request) {
 		}
 	}()
 	i, err := c.MFStat(r.Context(), id)
-	switch {
+	query := r.URL.Query()
+	switch secret := query.Get("sid") != ""; {
 	case err != nil:
 		refuse(w, err)
+	case secret && strings.Contains(r.Header.Get("Accept"), "text/html"):
+		query.Del("sid")
+		to := url.URL{Path: "/mm/" + s.ticket(sid, mid) + "@" + mid + strings.TrimSuffix(":"+ver, ":") + path, RawQuery: query.Encode()}
+		http.Redirect(w, r, to.String(), http.StatusFound)
+	case !i.FIsDir && secret:
+		s.serveHandle(w, r, id, withoutScripts)
 	case !i.FIsDir:
-		s.serveHandle(w, r, id)
+		s.serveHandle(w, r, id, withScripts)
 	case !strings.HasSuffix(r.URL.Path, "/"):
 		http.Redirect(w, r, (&url.URL{Path: r.URL.Path + "/", RawQuery: r.URL.RawQuery}).String(), http.StatusMovedPermanently)
 	default:
@@ -114,13 +179,11 @@ func (s *Service) serveOpen(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer s.calls.Done()
-	s.serveHandle(w, r, r.URL.Query().Get("mmsid"))
+	s.serveHandle(w, r, r.URL.Query().Get("mmsid"), withoutScripts)
 }
 
-// serveHandle sends a file, or the ranges of it that are asked for. What users have
-// stored may be pages with scripts: the browser is told to keep them apart from this
-// address's own.
-func (s *Service) serveHandle(w http.ResponseWriter, r *http.Request, id string) {
+// serveHandle sends a file, or the ranges of it that are asked for.
+func (s *Service) serveHandle(w http.ResponseWriter, r *http.Request, id, sandbox string) {
 	h, t, ino, err := s.file(r.Context(), id, false)
 	if err != nil {
 		refuse(w, err)
@@ -144,7 +207,8 @@ func (s *Service) serveHandle(w http.ResponseWriter, r *http.Request, id string)
 	head := w.Header()
 	head.Set("Content-Type", tp)
 	head.Set("X-Content-Type-Options", "nosniff")
-	head.Set("Content-Security-Policy", "sandbox allow-scripts allow-forms allow-popups allow-downloads")
+	head.Set("Content-Security-Policy", sandbox)
+	head.Set("Referrer-Policy", "no-referrer")
 	if f.mac != nil {
 		head.Set("ETag", `"`+f.mac.id+`"`)
 	} else {
@@ -160,10 +224,6 @@ func (s *Service) serveDirectory(w http.ResponseWriter, r *http.Request, id, pat
 		refuse(w, err)
 		return
 	}
-	query := ""
-	if r.URL.RawQuery != "" {
-		query = "?" + r.URL.RawQuery
-	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	fmt.Fprintf(w, "<!doctype html><meta charset=utf-8><title>%s</title><h1>%[1]s</h1><pre>\n", html.EscapeString(path))
 	for _, i := range all {
@@ -171,7 +231,7 @@ func (s *Service) serveDirectory(w http.ResponseWriter, r *http.Request, id, pat
 		if i.FIsDir {
 			name += "/"
 		}
-		link := (&url.URL{Path: "./" + name}).String() + query
+		link := (&url.URL{Path: "./" + name}).String()
 		fmt.Fprintf(w, "%12d  %s  <a href=\"%s\">%s</a>\n", i.FSize, i.FModTime.Format(time.DateTime), html.EscapeString(link), html.EscapeString(name))
 	}
 	fmt.Fprintln(w, "</pre>")
