@@ -20,7 +20,8 @@ func (c *Client) Commit(dbsid string, id ...string) error {
 
 // TxStatus reports whether a transaction was committed that Commit was given this id for.
 // If it was not it never will be: do it again under another id. So nobody needs to
-// guess when an answer was lost. Ids are remembered for a week.
+// guess when an answer was lost. Ids are remembered for a week; that takes room,
+// and the right to write.
 func (c *Client) TxStatus(dbsid, id string) (bool, error) {
 	return ask[bool](c, "TxStatus", dbsid, id)
 }

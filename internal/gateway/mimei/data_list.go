@@ -166,6 +166,9 @@ func (c calls) Lmove(ctx context.Context, mmsid, from, to, fromEnd, toEnd string
 			return nil, fail(mimei.ErrArg, `end %q: want "left" or "right"`, shorten(end))
 		}
 	}
+	if err := keyOf(to); err != nil {
+		return nil, err
+	}
 	var v db.Value
 	err := c.s.write(ctx, mmsid, func(d data) (err error) {
 		if v, err = d.Pop([]byte(from), fromEnd == "left"); err == nil && v != nil {

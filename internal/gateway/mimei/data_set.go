@@ -14,6 +14,9 @@ func (c calls) Sadd(ctx context.Context, mmsid, key string, args ...string) (int
 	if len(args) == 0 {
 		return 0, fail(mimei.ErrArg, "want one member at least")
 	}
+	if err := keyOf(key); err != nil {
+		return 0, err
+	}
 	return c.count(ctx, mmsid, args, func(d data, m []byte) (bool, error) {
 		if err := d.room(); err != nil {
 			return false, err
@@ -63,6 +66,9 @@ func (c calls) Srevscan(ctx context.Context, mmsid, key, begin, match string, co
 
 // Smove takes a member from one set to another, and reports whether it was there.
 func (c calls) Smove(ctx context.Context, mmsid, from, to, member string) (moved bool, err error) {
+	if err := keyOf(to); err != nil {
+		return false, err
+	}
 	err = c.s.write(ctx, mmsid, func(d data) (err error) {
 		if moved, err = d.SRem([]byte(from), []byte(member)); err == nil && moved {
 			_, err = d.SAdd([]byte(to), []byte(member))

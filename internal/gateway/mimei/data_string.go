@@ -223,6 +223,9 @@ func (c calls) Strlen(ctx context.Context, dbsid, key string) (int64, error) {
 // Append adds a text or bytes to a string and returns its new length in bytes. The
 // type stays.
 func (c calls) Append(ctx context.Context, dbsid, key string, value any) (n int64, err error) {
+	if err := keyOf(key); err != nil {
+		return 0, err
+	}
 	more, err := valueOf(value)
 	if err == nil && more.Tag() > db.Text {
 		err = fail(mimei.ErrArg, "what is to be appended is neither text nor bytes")

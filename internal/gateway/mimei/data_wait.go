@@ -122,16 +122,27 @@ func (h *handle) waitFor(ctx context.Context, news *db.Feed, keys []string) bool
 
 // TxStatus reports whether a transaction was committed that Commit was given this id for.
 // If it was not it never will be: do it again under another id. So nobody needs to
-// guess when an answer was lost. Ids are remembered for a week.
+// guess when an answer was lost. Ids are remembered for a week; that takes room,
+// and the right to write.
 func (c calls) TxStatus(ctx context.Context, dbsid, id string) (committed bool, err error) {
 	if err := txID(id); err != nil {
 		return false, err
 	}
-	h, d, err := c.s.database(ctx, dbsid, false)
+	h, err := c.s.handle(dbsid)
 	if err != nil {
 		return false, err
 	}
-	ask := func(tx *db.Tx) error { committed = tx.Noted([]byte(id)); return nil }
+	_, d, err := c.s.database(ctx, dbsid, h.number == 0)
+	if err != nil {
+		return false, err
+	}
+	full := h.number == 0 && d.Full()
+	ask := func(tx *db.Tx) error {
+		if committed = tx.Noted([]byte(id)); committed {
+			return nil
+		}
+		return data{full: full}.room()
+	}
 	if h.number != 0 {
 		err = d.View(ctx, ask)
 	} else {

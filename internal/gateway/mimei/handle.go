@@ -53,21 +53,46 @@ func (s *Service) handle(id string) (*handle, error) {
 	return h, nil
 }
 
-// keep gives a handle its id.
+// keep gives a handle its id. Guests are not told apart, and do not keep each other out:
+// when they have too many, one of these makes room.
 func (s *Service) keep(h *handle) (string, error) {
 	h.id = newID()
 	h.touch()
+	old, err := s.enlist(h)
+	if err != nil {
+		return "", err
+	}
+	if old != nil {
+		s.endHandle(context.Background(), old)
+	}
+	return h.id, nil
+}
+
+// enlist makes a handle known, and returns the one that has to make room, if any.
+func (s *Service) enlist(h *handle) (old *handle, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	x := h.session
 	switch {
 	case s.mu.closed || x.id != "" && s.mu.sessions[x.id] == nil:
-		return "", fail(mimei.ErrSession, "the session has ended")
+		return nil, fail(mimei.ErrSession, "the session has ended")
+	case x.guest:
+		if len(s.mu.ofGuests) >= maxHandles {
+			old = takeIdle(s.mu.ofGuests, func(h *handle) int64 { return h.used.Load() })
+		}
+		s.mu.ofGuests[h.id] = h
 	case len(x.handles) >= maxHandles:
-		return "", fail(mimei.ErrTooLarge, "the session has %d handles open; close some", maxHandles)
+		return nil, fail(mimei.ErrTooLarge, "the session has %d handles open; close some", maxHandles)
 	}
 	s.mu.handles[h.id], x.handles[h.id] = h, h
-	return h.id, nil
+	return old, nil
+}
+
+// spare keeps a handle that ends with its request from having to make room.
+func (s *Service) spare(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.mu.ofGuests, id)
 }
 
 // endHandle closes a handle, and reports whether it was open.
@@ -75,6 +100,7 @@ func (s *Service) endHandle(ctx context.Context, h *handle) bool {
 	s.mu.Lock()
 	_, open := s.mu.handles[h.id]
 	delete(s.mu.handles, h.id)
+	delete(s.mu.ofGuests, h.id)
 	delete(h.session.handles, h.id)
 	s.mu.Unlock()
 	if open {

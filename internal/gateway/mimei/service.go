@@ -24,9 +24,10 @@ const (
 	followPeriod = time.Hour
 	// usersPeriod is how often sessions are compared with their users.
 	usersPeriod = 2 * time.Second
-	// maxSessions and maxHandles bound what clients may keep open; the second is
-	// for each session.
+	// maxSessions bounds all sessions, maxOwn those of a user and those of all guests
+	// together, maxHandles the handles of a session and those of all guests together.
 	maxSessions = 100_000
+	maxOwn      = 10_000
 	maxHandles  = 10_000
 )
 
@@ -62,7 +63,9 @@ type Service struct {
 		closed   bool
 		guest    *session
 		sessions map[string]*session
+		byUser   map[string]map[string]*session // the same, by uid; "" has the guests
 		handles  map[string]*handle
+		ofGuests map[string]*handle // those of them that may have to make room
 		records  map[string]*record // by mid; never changed in place
 		seed     []byte             // of the keys of users
 	}
@@ -82,7 +85,9 @@ func Open(o Options) *Service {
 	s.system = newSeat(s.openSystem)
 	s.mu.guest = &session{guest: true, handles: map[string]*handle{}}
 	s.mu.sessions = map[string]*session{}
+	s.mu.byUser = map[string]map[string]*session{}
 	s.mu.handles = map[string]*handle{}
+	s.mu.ofGuests = map[string]*handle{}
 	s.mu.records = map[string]*record{}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel

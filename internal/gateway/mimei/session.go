@@ -59,23 +59,52 @@ func shorten(s string) string {
 	return s
 }
 
-// begin makes a session.
+// begin makes a session. When its user has too many, one of these makes room, so that
+// nobody keeps others out.
 func (s *Service) begin(x *session) (*mimei.LoginReply, error) {
 	x.id, x.handles = newID(), map[string]*handle{}
 	x.used.Store(time.Now().UnixNano())
+	var old *session
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.mu.sessions) >= maxSessions {
+	if own := s.mu.byUser[x.uid]; len(own) >= maxOwn {
+		old = takeIdle(own, func(x *session) int64 { return x.used.Load() })
+	} else if len(s.mu.sessions) >= maxSessions {
+		s.mu.Unlock()
 		return nil, fail(mimei.ErrTooLarge, "%d sessions are open already; log out, or wait", maxSessions)
+	} else if own == nil {
+		s.mu.byUser[x.uid] = map[string]*session{}
 	}
-	s.mu.sessions[x.id] = x
+	s.mu.sessions[x.id], s.mu.byUser[x.uid][x.id] = x, x
+	s.mu.Unlock()
+	if old != nil {
+		s.endSession(context.Background(), old)
+	}
 	return &mimei.LoginReply{Sid: x.id, Uid: x.uid}, nil
+}
+
+// takeIdle removes, of a few sessions or handles that chance picks, the one that was not
+// used for longest.
+func takeIdle[T any](all map[string]*T, used func(*T) int64) (oldest *T) {
+	id, left := "", 32
+	for k, x := range all {
+		if oldest == nil || used(x) < used(oldest) {
+			id, oldest = k, x
+		}
+		if left--; left == 0 {
+			break
+		}
+	}
+	delete(all, id)
+	return oldest
 }
 
 // endSession ends a session with all its handles.
 func (s *Service) endSession(ctx context.Context, x *session) {
 	s.mu.Lock()
 	delete(s.mu.sessions, x.id)
+	if delete(s.mu.byUser[x.uid], x.id); len(s.mu.byUser[x.uid]) == 0 {
+		delete(s.mu.byUser, x.uid)
+	}
 	all := make([]*handle, 0, len(x.handles))
 	for _, h := range x.handles {
 		all = append(all, h)

@@ -129,6 +129,7 @@ func (s *Service) serveMedium(w http.ResponseWriter, r *http.Request) {
 		refuse(w, err)
 		return
 	}
+	s.spare(id)
 	defer func() {
 		if h, err := s.handle(id); err == nil {
 			s.endHandle(r.Context(), h)
