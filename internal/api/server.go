@@ -75,13 +75,19 @@ type Options struct {
 
 // Mount serves another protocol at a path, which ends in "/" for all below it.
 // It needs no bearer token: the handlers look at who calls themselves. Requests
-// that a browser sends on behalf of some page are refused before them.
+// that a browser sends on behalf of some page are refused before them, unless
+// the fields say otherwise.
 type Mount struct {
 	Path string
 	TCP  http.Handler // nil: not served there
 	Unix http.Handler // on the server's own socket, which only its user can reach
 	// Pages lets pages call that this server has sent itself.
 	Pages bool
+	// Origins are those of other pages that may call, as browsers write them; "*" is all.
+	Origins []string
+	// Shown, if not nil, lets any page link to and embed what GET answers. It reports
+	// whether scripts may read that, too: if nobody can guess the address.
+	Shown func(*http.Request) bool
 	// Known, if not nil, is instead of the two for callers that are known, as those of
 	// calls are: CallerOf tells who they are.
 	Known http.Handler
@@ -122,7 +128,7 @@ func NewHandlers(o Options) (tcp, unix http.Handler) {
 			private.Handle(m.Path, m.Unix)
 		}
 		if m.TCP != nil {
-			public.Handle(m.Path, refusePages(m.TCP, m.Pages))
+			public.Handle(m.Path, admitPages(m))
 		}
 	}
 	return refuseTricks(public), refuseTricks(private)
@@ -183,6 +189,35 @@ func serveCalls(mux *http.ServeMux, o Options) {
 	if o.Demo != nil {
 		mux.Handle(atollv1connect.NewDemoServiceHandler(demoService{o.Demo}, opts...))
 	}
+}
+
+// admitPages lets those pages of other origins through that a mount is for.
+func admitPages(m Mount) http.Handler {
+	next := refusePages(m.TCP, m.Pages)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		origin, head := r.Header.Get("Origin"), w.Header()
+		head.Add("Vary", "Origin")
+		switch {
+		case origin != "" && (slices.Contains(m.Origins, origin) || slices.Contains(m.Origins, "*")):
+			head.Set("Access-Control-Allow-Origin", origin)
+			head.Set("Access-Control-Allow-Credentials", "true") // clients of hprose ask for it; no mount looks at them
+			if r.Method == http.MethodOptions {
+				head.Set("Access-Control-Allow-Headers", "Content-Type, Range")
+				head.Set("Access-Control-Max-Age", "600")
+				w.WriteHeader(http.StatusNoContent)
+				return
+			}
+		case m.Shown == nil || r.Method != http.MethodGet && r.Method != http.MethodHead:
+			next.ServeHTTP(w, r)
+			return
+		case origin != "" && m.Shown(r):
+			head.Set("Access-Control-Allow-Origin", "*")
+		}
+		r = r.Clone(r.Context()) // from here on it is as any program's
+		r.Header.Del("Origin")
+		r.Header.Del("Sec-Fetch-Site")
+		next.ServeHTTP(w, r)
+	})
 }
 
 // refusePages refuses what a browser sends for a page of another origin, also by

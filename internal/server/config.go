@@ -3,6 +3,7 @@ package server
 import (
 	"fmt"
 	"net"
+	"net/url"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -52,6 +53,7 @@ type Config struct {
 	CurveSizes string        // lengths that Curve's clients may give volumes: curve or any
 	CurveOpen  bool          // a refused open tells Curve's clients its true code
 	CurveLimit bool          // volumes of Curve's clients get the limits that Curve computes
+	Origins    []string      // of pages that may make the calls of MiMei
 	LogLevel   string
 	LogFormat  string
 
@@ -236,6 +238,8 @@ func settings() []setting {
 	add("curve-precise-open", "false", "a refused open tells Curve's clients why, not always -2", s, g).boolean = true
 	s, g = boolean(func(c *Config) *bool { return &c.CurveLimit })
 	add("curve-default-limits", "false", "volumes that Curve's clients make get the limits that Curve computes from their length", s, g).boolean = true
+	s, g = strs(func(c *Config) *[]string { return &c.Origins })
+	add("mimei-origins", "", "origins of web pages that may make the calls of MiMei, as https://app.example:8443, or * for all; repeatable", s, g).list = true
 	s, g = str(func(c *Config) *string { return &c.LogLevel })
 	add("log-level", "info", "debug, info, warn or error", s, g)
 	s, g = str(func(c *Config) *string { return &c.LogFormat })
@@ -470,6 +474,11 @@ func (c *Config) check() error {
 	}
 	if c.CurveSizes != "curve" && c.CurveSizes != "any" {
 		return fmt.Errorf("setting curve-sizes = %q: want curve or any: %w", c.CurveSizes, atoll.ErrInvalid)
+	}
+	for _, o := range c.Origins {
+		if u, err := url.Parse(o); o != "*" && (err != nil || u.Host == "" || o != strings.ToLower(u.Scheme+"://"+u.Host)) {
+			return fmt.Errorf("setting mimei-origins = %q: want scheme://host[:port] in small letters, or *: %w", o, atoll.ErrInvalid)
+		}
 	}
 	if c.LogFormat != "text" && c.LogFormat != "json" {
 		return fmt.Errorf("setting log-format = %q: want text or json: %w", c.LogFormat, atoll.ErrInvalid)

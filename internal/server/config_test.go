@@ -79,6 +79,7 @@ func TestConfigErrors(t *testing.T) {
 		{"NBD for whom", none, []string{"--nbd-auth", "friends"}, "open or users", atoll.ErrInvalid},
 		{"half a certificate", none, []string{"--nbd-tls-cert", "x"}, "go together", atoll.ErrInvalid},
 		{"join without token", none, []string{"--join", "h:1", "--data", t.TempDir()}, "atoll token create", atoll.ErrInvalid},
+		{"origin with a path", none, []string{"--mimei-origins", "https://app.example/"}, "scheme://host", atoll.ErrInvalid},
 		{"curve sizes", none, []string{"--curve-sizes", "odd"}, "curve or any", atoll.ErrInvalid},
 		{"no bool", none, []string{"--curve-precise-open=maybe"}, `setting curve-precise-open = "maybe" (flag --curve-precise-open): want true or false`, atoll.ErrInvalid},
 		{"log format", none, []string{"--log-format", "xml"}, "text or json", atoll.ErrInvalid},

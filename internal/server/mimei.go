@@ -34,7 +34,7 @@ func (s *Server) serveMiMei(b *backend) []api.Mount {
 		door := mimeiDoor{b: b, service: service, tcp: service.Handler(false), unix: service.Handler(true)}
 		own := door
 		own.local = true
-		out = append(out, api.Mount{Path: path, TCP: &door, Unix: &own, Pages: true})
+		out = append(out, api.Mount{Path: path, TCP: &door, Unix: &own, Pages: true, Origins: s.cfg.Origins, Shown: mimei.Shown(path)})
 	}
 	return out
 }

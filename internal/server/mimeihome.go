@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/gateway/mimei"
+	"github.com/atollstore/atoll/internal/pki"
 )
 
 // Sessions and handles of MiMei live in one server of the cluster: the one that has
@@ -32,7 +33,7 @@ type mimeiDoor struct {
 // ServeHTTP implements http.Handler.
 func (d *mimeiDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	from := ""
-	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 {
+	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 && pki.IsServer(r.TLS.PeerCertificates[0]) {
 		from = r.Header.Get(headerMiMei)
 	}
 	here := d.tcp

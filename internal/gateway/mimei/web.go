@@ -34,6 +34,23 @@ const (
 // Paths lists what the handler serves; those that end in "/" with all below.
 func Paths() []string { return []string{"/mimei/", "/ws/", "/webapi/", "/mm/", "/mf", "/getvar"} }
 
+// Shown returns nil for a path that has calls. For one that has files it returns what
+// reports whether an address is known only to those who were told: the name of a medium
+// can be guessed, a digest, ticket or handle cannot.
+func Shown(path string) func(*http.Request) bool {
+	switch path {
+	case "/mf":
+		return func(*http.Request) bool { return true }
+	case "/mm/":
+		return func(r *http.Request) bool {
+			where, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, path), "/")
+			mid, _, _ := strings.Cut(where, ":")
+			return isDigest(mid) || strings.Contains(where, "@")
+		}
+	}
+	return nil
+}
+
 // Handler serves the calls. With local, whoever calls is the user of the server.
 func (s *Service) Handler(local bool) http.Handler {
 	mux := http.NewServeMux()
