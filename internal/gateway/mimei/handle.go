@@ -53,21 +53,46 @@ func (s *Service) handle(id string) (*handle, error) {
 	return h, nil
 }
 
-// keep gives a handle its id.
+// keep gives a handle its id. Guests are not told apart, and do not keep each other out:
+// when they have too many, one of these makes room.
 func (s *Service) keep(h *handle) (string, error) {
 	h.id = newID()
 	h.touch()
+	old, err := s.enlist(h)
+	if err != nil {
+		return "", err
+	}
+	if old != nil {
+		s.endHandle(context.Background(), old)
+	}
+	return h.id, nil
+}
+
+// enlist makes a handle known, and returns the one that has to make room, if any.
+func (s *Service) enlist(h *handle) (old *handle, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	x := h.session
 	switch {
 	case s.mu.closed || x.id != "" && s.mu.sessions[x.id] == nil:
-		return "", fail(mimei.ErrSession, "the session has ended")
+		return nil, fail(mimei.ErrSession, "the session has ended")
+	case x.guest:
+		if len(s.mu.ofGuests) >= maxHandles {
+			old = takeIdle(s.mu.ofGuests, func(h *handle) int64 { return h.used.Load() })
+		}
+		s.mu.ofGuests[h.id] = h
 	case len(x.handles) >= maxHandles:
-		return "", fail(mimei.ErrTooLarge, "the session has %d handles open; close some", maxHandles)
+		return nil, fail(mimei.ErrTooLarge, "the session has %d handles open; close some", maxHandles)
 	}
 	s.mu.handles[h.id], x.handles[h.id] = h, h
-	return h.id, nil
+	return old, nil
+}
+
+// spare keeps a handle that ends with its request from having to make room.
+func (s *Service) spare(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.mu.ofGuests, id)
 }
 
 // endHandle closes a handle, and reports whether it was open.
@@ -75,6 +100,7 @@ func (s *Service) endHandle(ctx context.Context, h *handle) bool {
 	s.mu.Lock()
 	_, open := s.mu.handles[h.id]
 	delete(s.mu.handles, h.id)
+	delete(s.mu.ofGuests, h.id)
 	delete(h.session.handles, h.id)
 	s.mu.Unlock()
 	if open {
@@ -137,10 +163,8 @@ func (s *Service) database(ctx context.Context, id string, write bool) (*handle,
 	if write {
 		want = mimei.RightWrite
 	}
-	if !h.trusted {
-		if _, err := s.allowed(ctx, h.session, h.mid, want); err != nil {
-			return nil, nil, err
-		}
+	if err := s.may(ctx, h, want); err != nil {
+		return nil, nil, err
 	}
 	if write && h.number != 0 {
 		return nil, nil, fail(mimei.ErrReadOnly, "versions do not change; open cur to write")
@@ -153,6 +177,15 @@ func (s *Service) database(ctx context.Context, id string, write bool) (*handle,
 		return nil, nil, err
 	}
 	return h, v.DB, nil
+}
+
+// may checks the rights on the database of a handle.
+func (s *Service) may(ctx context.Context, h *handle, want uint64) error {
+	if h.trusted {
+		return nil
+	}
+	_, err := s.allowed(ctx, h.session, h.mid, want)
+	return err
 }
 
 // elsewhere says that a call has to be done at the server that has the database open.
@@ -285,13 +318,19 @@ func (c calls) Begin(ctx context.Context, dbsid string, timeout int) error {
 	return nil
 }
 
-// endTx takes the transaction from a handle.
-func (s *Service) endTx(ctx context.Context, id string) (*db.Txn, error) {
+// endTx takes the transaction from a handle. It stays if it is to be committed and the
+// right to write has been taken away since it began.
+func (s *Service) endTx(ctx context.Context, id string, commit bool) (*db.Txn, error) {
 	h, err := s.handle(id)
 	if err != nil {
 		return nil, err
 	}
 	if h.file == nil && h.number == 0 {
+		if commit {
+			if err := s.may(ctx, h, mimei.RightWrite); err != nil {
+				return nil, err
+			}
+		}
 		v, err := h.seat.take(ctx)
 		if err == nil {
 			err = h.stays(v)
@@ -319,7 +358,7 @@ func (c calls) Commit(ctx context.Context, dbsid string, id ...string) error {
 			return err
 		}
 	}
-	tx, err := c.s.endTx(ctx, dbsid)
+	tx, err := c.s.endTx(ctx, dbsid, true)
 	if err != nil {
 		return err
 	}
@@ -340,7 +379,7 @@ func (c calls) Commit(ctx context.Context, dbsid string, id ...string) error {
 
 // Rollback ends a transaction without a change.
 func (c calls) Rollback(ctx context.Context, dbsid string) error {
-	tx, err := c.s.endTx(ctx, dbsid)
+	tx, err := c.s.endTx(ctx, dbsid, false)
 	if err == nil {
 		tx.Rollback()
 	}

@@ -52,10 +52,8 @@ func newRight(right uint64) uint64 {
 // who may not even know of it, it does not exist.
 func (s *Service) allowed(ctx context.Context, x *session, mid string, want uint64) (*record, error) {
 	r, err := s.record(ctx, mid)
-	if e := (*mimei.Error)(nil); errors.As(err, &e) && e.Code == mimei.ErrNotExist {
-		if err = s.adopt(ctx, x, mid); err == nil {
-			r, err = s.record(ctx, mid)
-		}
+	if errors.Is(err, mimei.ErrNotExist) || err == nil && r.Name != "" {
+		r, err = s.adopt(ctx, x, mid, r)
 	}
 	if err != nil {
 		return nil, err
@@ -101,6 +99,21 @@ func (s *Service) medium(ctx context.Context, sid, mid string, want uint64) (*se
 	}
 	r, err := s.allowed(ctx, x, mid, want)
 	return x, r, err
+}
+
+// madeBy fails unless the session's user has made a Mac file, or is an administrator. Only
+// their handles do without a medium whose rights are asked in every call.
+func (s *Service) madeBy(ctx context.Context, x *session, id string) error {
+	if x.admin {
+		return nil
+	}
+	return s.book(ctx, func(tx *db.Tx) error {
+		made, err := tx.SHas(keyUp(id), []byte(x.uid))
+		if err == nil && !made {
+			err = fail(mimei.ErrNotExist, "you have made no file %q; name a medium that refers to it", shorten(id))
+		}
+		return err
+	})
 }
 
 // MMSetRight sets the rights of everyone and the groups, with member "", or of one

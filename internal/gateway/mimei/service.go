@@ -2,6 +2,7 @@ package mimei
 
 import (
 	"context"
+	"crypto/cipher"
 	"crypto/rand"
 	"encoding/hex"
 	"fmt"
@@ -21,9 +22,12 @@ const (
 	slowTimeout = 6 * time.Hour
 	// followPeriod is how often media of other clusters are fetched again.
 	followPeriod = time.Hour
-	// maxSessions and maxHandles bound what clients may keep open; the second is
-	// for each session.
+	// usersPeriod is how often sessions are compared with their users.
+	usersPeriod = 2 * time.Second
+	// maxSessions bounds all sessions, maxOwn those of a user and those of all guests
+	// together, maxHandles the handles of a session and those of all guests together.
 	maxSessions = 100_000
+	maxOwn      = 10_000
 	maxHandles  = 10_000
 )
 
@@ -42,6 +46,7 @@ type Service struct {
 	log       *slog.Logger
 	functions map[string]function
 	tries     tries
+	seal      cipher.AEAD       // of tickets
 	system    *seat             // the database with what is known of all media
 	turns     [64]chan struct{} // of those who change versions, by mid
 
@@ -58,7 +63,9 @@ type Service struct {
 		closed   bool
 		guest    *session
 		sessions map[string]*session
+		byUser   map[string]map[string]*session // the same, by uid; "" has the guests
 		handles  map[string]*handle
+		ofGuests map[string]*handle // those of them that may have to make room
 		records  map[string]*record // by mid; never changed in place
 		seed     []byte             // of the keys of users
 	}
@@ -73,15 +80,19 @@ func Open(o Options) *Service {
 	for i := range s.turns {
 		s.turns[i] = make(chan struct{}, 1)
 	}
+	s.seal = newSeal()
 	s.functions = functions(calls{s})
 	s.system = newSeat(s.openSystem)
 	s.mu.guest = &session{guest: true, handles: map[string]*handle{}}
 	s.mu.sessions = map[string]*session{}
+	s.mu.byUser = map[string]map[string]*session{}
 	s.mu.handles = map[string]*handle{}
+	s.mu.ofGuests = map[string]*handle{}
 	s.mu.records = map[string]*record{}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.wg.Go(func() { s.tidy(ctx) })
+	s.wg.Go(func() { s.followUsers(ctx) })
 	s.wg.Go(func() { s.follow(ctx, followPeriod) })
 	return s
 }

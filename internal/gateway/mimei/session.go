@@ -14,9 +14,12 @@ import (
 
 // session is a user who has logged in, or the guest, who always has.
 type session struct {
-	id, uid, name, app string
-	admin, guest       bool
-	used               atomic.Int64 // when, in ns since 1970
+	id, uid, name string
+	app           string // the application that it speaks for
+	admin, guest  bool
+	limited       bool         // by a passport that is for something else than the user
+	user          User         // as it was at the login
+	used          atomic.Int64 // when, in ns since 1970
 
 	handles map[string]*handle // guarded by Service.mu
 }
@@ -56,23 +59,52 @@ func shorten(s string) string {
 	return s
 }
 
-// begin makes a session.
+// begin makes a session. When its user has too many, one of these makes room, so that
+// nobody keeps others out.
 func (s *Service) begin(x *session) (*mimei.LoginReply, error) {
 	x.id, x.handles = newID(), map[string]*handle{}
 	x.used.Store(time.Now().UnixNano())
+	var old *session
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.mu.sessions) >= maxSessions {
+	if own := s.mu.byUser[x.uid]; len(own) >= maxOwn {
+		old = takeIdle(own, func(x *session) int64 { return x.used.Load() })
+	} else if len(s.mu.sessions) >= maxSessions {
+		s.mu.Unlock()
 		return nil, fail(mimei.ErrTooLarge, "%d sessions are open already; log out, or wait", maxSessions)
+	} else if own == nil {
+		s.mu.byUser[x.uid] = map[string]*session{}
 	}
-	s.mu.sessions[x.id] = x
+	s.mu.sessions[x.id], s.mu.byUser[x.uid][x.id] = x, x
+	s.mu.Unlock()
+	if old != nil {
+		s.endSession(context.Background(), old)
+	}
 	return &mimei.LoginReply{Sid: x.id, Uid: x.uid}, nil
+}
+
+// takeIdle removes, of a few sessions or handles that chance picks, the one that was not
+// used for longest.
+func takeIdle[T any](all map[string]*T, used func(*T) int64) (oldest *T) {
+	id, left := "", 32
+	for k, x := range all {
+		if oldest == nil || used(x) < used(oldest) {
+			id, oldest = k, x
+		}
+		if left--; left == 0 {
+			break
+		}
+	}
+	delete(all, id)
+	return oldest
 }
 
 // endSession ends a session with all its handles.
 func (s *Service) endSession(ctx context.Context, x *session) {
 	s.mu.Lock()
 	delete(s.mu.sessions, x.id)
+	if delete(s.mu.byUser[x.uid], x.id); len(s.mu.byUser[x.uid]) == 0 {
+		delete(s.mu.byUser, x.uid)
+	}
 	all := make([]*handle, 0, len(x.handles))
 	for _, h := range x.handles {
 		all = append(all, h)
@@ -81,6 +113,48 @@ func (s *Service) endSession(ctx context.Context, x *session) {
 	for _, h := range all {
 		s.endHandle(ctx, h)
 	}
+}
+
+// followUsers ends the sessions of users who have changed.
+func (s *Service) followUsers(ctx context.Context) {
+	t := time.NewTicker(usersPeriod)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+		}
+		if err := s.dismiss(ctx); err != nil && ctx.Err() == nil {
+			s.log.DebugContext(ctx, "users of sessions not looked at; trying again", "err", err)
+		}
+	}
+}
+
+// dismiss ends the sessions of users who are gone, have another password, or are
+// administrators no more.
+func (s *Service) dismiss(ctx context.Context) error {
+	var all []*session // first, so that none is newer than what is known of its user
+	s.mu.Lock()
+	for _, x := range s.mu.sessions {
+		if !x.guest {
+			all = append(all, x)
+		}
+	}
+	s.mu.Unlock()
+	if len(all) == 0 {
+		return nil
+	}
+	users, err := s.backend.Users(ctx)
+	if err != nil {
+		return err
+	}
+	for _, x := range all {
+		if u, there := users[x.name]; !there || u.Mark != x.user.Mark || x.user.Admin && !u.Admin {
+			s.endSession(ctx, x)
+		}
+	}
+	return nil
 }
 
 // Login begins a session: of a guest, with a passport, or with name and password,
@@ -110,7 +184,7 @@ func (c calls) Login(ctx context.Context, pa ...string) (*mimei.LoginReply, erro
 	if err != nil {
 		return nil, err
 	}
-	return c.s.begin(&session{uid: uid, name: u.Name, admin: u.Admin})
+	return c.s.begin(&session{uid: uid, name: u.Name, admin: u.Admin, user: u})
 }
 
 // Logout ends a session with its handles, transactions and temporary files.
@@ -147,7 +221,7 @@ func (c calls) SessionInfo(_ context.Context, sid string) (*mimei.SessionInfo, e
 func (c calls) Register(ctx context.Context, par ...string) (string, error) {
 	var who struct{ Name, Password, Email, Sid string }
 	if len(par) == 1 {
-		m, err := value.Unmarshal([]byte(par[0]))
+		m, err := maxValues.Unmarshal([]byte(par[0]))
 		if err == nil {
 			err = value.Assign(&who, m)
 		}
