@@ -29,6 +29,7 @@ var formats = []struct{ title, file string }{
 	{"Databases: the index", "internal/medium/db/format.go"},
 	{"Databases: what DUMP gives", "internal/gateway/resp/dump.go"},
 	{"MiMei: files named by their contents", "internal/gateway/mimei/mac.go"},
+	{"MiMei: references", "internal/gateway/mimei/refs.go"},
 	{"MiMei: exports of media", "internal/gateway/mimei/stream.go"},
 	{"Wire: frames between members", "internal/wire/format.go"},
 	{"NBD: memory shared with clients", "internal/gateway/nbd/shared.go"},

@@ -173,8 +173,9 @@ func (c *Client) MFIsExist(fsid, fileid string) (bool, error) {
 	return ask[bool](c, "MFIsExist", fsid, fileid)
 }
 
-// MMClean deletes the Mac files that nothing refers to and that are older than some
-// hours, and returns how many there were. The server does so each hour with a day.
+// MMClean deletes the Mac files that a cleaning found some hours ago with nothing referring
+// to them, unless they were wanted since, and returns how many there were. With 0 hours that
+// are all that nothing refers to. The server does so each hour with a day.
 func (c *Client) MMClean(sid string, hours int) (int, error) {
 	return ask[int](c, "MMClean", sid, hours)
 }

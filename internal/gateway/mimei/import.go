@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
 	files "github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/mimei"
@@ -483,18 +482,9 @@ func (m *importer) keepMac(ctx context.Context, f *incoming) error {
 	if macidOf(f.Size, sums) != f.Path {
 		return fail(mimei.ErrIntegrity, "file %s is not what its name says", shorten(f.Path))
 	}
-	if err := m.s.keeping.Acquire(ctx, 1); err != nil {
-		return fmt.Errorf("wait for the cleaning of files: %w", atoll.ErrTimeout)
-	}
-	defer m.s.keeping.Release(1)
-	if err := f.t.keep(ctx, f.ino, &macFile{id: f.Path, size: f.Size, sums: sums}); err != nil {
-		return err
-	}
-	return m.s.note(ctx, func(tx *db.Tx) error { // which keeps it until a version refers to it
-		_, err := tx.SAdd(keyUp(f.Path), []byte(m.x.uid))
-		if err == nil {
-			_, err = tx.HSet(keyRefs(m.head.Mid), []byte(f.Path), db.IntValue(1))
-		}
+	mac := &macFile{id: f.Path, size: f.Size, sums: sums}
+	return m.s.keepMac(ctx, m.x, f.t, f.ino, mac, func(tx *db.Tx) error { // which keeps it until a version refers to it
+		_, err := tx.HSet(keyRefs(m.head.Mid), []byte(f.Path), db.IntValue(1))
 		return err
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"strconv"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -35,6 +36,8 @@ const (
 	sumLen    = sha256.Size
 	// macGrace is how long a file stays that nobody refers to.
 	macGrace = 24 * time.Hour
+	// maxGraceHours is as good as for ever, and fits a duration.
+	maxGraceHours = 1 << 20
 )
 
 // macFile is an open Mac file.
@@ -204,7 +207,7 @@ func (s *Service) temporary(ctx context.Context, x *session) (string, error) {
 
 // MFTemp2MacFile keeps a temporary file for ever under the digest of its contents,
 // which it returns, and ends its handle. With a mid, cur of that medium refers to it;
-// else somebody has to within a day.
+// else somebody has to within a day. After ErrUnavailable the handle may have ended, too.
 func (c calls) MFTemp2MacFile(ctx context.Context, fsid, mid string) (string, error) {
 	h, t, ino, err := c.s.file(ctx, fsid, true)
 	if err != nil {
@@ -215,7 +218,10 @@ func (c calls) MFTemp2MacFile(ctx context.Context, fsid, mid string) (string, er
 	}
 	var r *record
 	if mid != "" {
-		if _, r, err = c.s.medium(ctx, fsid, mid, mimei.RightWrite); err != nil {
+		if _, r, err = c.s.medium(ctx, fsid, mid, mimei.RightWrite); errors.Is(err, mimei.ErrRight) {
+			_, r, err = c.s.medium(ctx, fsid, mid, mimei.RightVersion)
+		}
+		if err != nil {
 			return "", err
 		}
 	}
@@ -228,25 +234,51 @@ func (c calls) MFTemp2MacFile(ctx context.Context, fsid, mid string) (string, er
 		return "", err
 	}
 	m := &macFile{id: macidOf(a.Size, sums), size: a.Size, sums: sums}
-	if err := c.s.keeping.Acquire(ctx, 1); err != nil {
-		return "", fmt.Errorf("wait for the cleaning of files: %w", atoll.ErrTimeout)
+	if r != nil { // backups and restores replace the references of cur
+		done, err := c.s.alone(ctx, r.Mid)
+		if err != nil {
+			return "", err
+		}
+		defer done()
 	}
-	defer c.s.keeping.Release(1)
-	if err := t.keep(ctx, ino, m); err != nil {
-		return "", errors.Join(err, t.shorten(ctx, ino, m.size))
-	}
-	err = c.s.note(ctx, func(tx *db.Tx) error {
-		_, err := tx.SAdd(keyUp(m.id), []byte(h.session.uid))
-		if err == nil && r != nil {
+	err = c.s.keepMac(ctx, h.session, t, ino, m, func(tx *db.Tx) error {
+		if r == nil {
+			return nil
+		}
+		_, err := load(tx, r.Mid) // it may have been deleted meanwhile
+		if err == nil {
 			_, err = tx.HIncrBy(keyRefs(r.Mid), []byte(m.id), 1)
 		}
 		return err
 	})
-	if err != nil {
-		return "", err
+	if err == nil {
+		c.s.endHandle(ctx, h)
+		return m.id, nil
 	}
-	c.s.endHandle(ctx, h)
-	return m.id, nil
+	if a, aerr := t.Attr(ino); aerr != nil || a.Nlink > 0 || t.shorten(ctx, ino, m.size) != nil {
+		c.s.endHandle(ctx, h) // it is the Mac file already, or not what it was
+	}
+	return "", err
+}
+
+// keepMac makes a Mac file of a nameless one of a session, and has refer note who needs it.
+func (s *Service) keepMac(ctx context.Context, x *session, t tree, ino uint64, m *macFile, refer func(*db.Tx) error) error {
+	if err := s.keeping.Acquire(ctx, 1); err != nil {
+		return fmt.Errorf("wait for the cleaning of files: %w", atoll.ErrTimeout)
+	}
+	defer s.keeping.Release(1)
+	if err := t.keep(ctx, ino, m); err != nil {
+		return err
+	}
+	return s.note(ctx, func(tx *db.Tx) error {
+		if _, err := tx.SAdd(keyUp(m.id), []byte(x.uid)); err != nil {
+			return err
+		}
+		if err := wanted(tx, m.id); err != nil {
+			return err
+		}
+		return refer(tx)
+	})
 }
 
 func (t tree) shorten(ctx context.Context, ino uint64, size int64) error {
@@ -293,7 +325,7 @@ func (t tree) keep(ctx context.Context, ino uint64, m *macFile) error {
 		if old.size != m.size || !bytes.Equal(old.sums, m.sums) {
 			return fail(mimei.ErrIntegrity, "another file has the id %s", m.id)
 		}
-		return nil
+		return t.durable(ctx) // who gave it its name may not be done
 	} else if !errors.Is(err, files.ErrNotExist) {
 		return err
 	}
@@ -358,8 +390,9 @@ func (c calls) MFIsExist(ctx context.Context, fsid, fileid string) (bool, error)
 	return c.s.mayReadMac(ctx, h.session, h.mid, fileid)
 }
 
-// MMClean deletes the Mac files that nothing refers to and that are older than some
-// hours, and returns how many there were. The server does so each hour with a day.
+// MMClean deletes the Mac files that a cleaning found some hours ago with nothing referring
+// to them, unless they were wanted since, and returns how many there were. With 0 hours that
+// are all that nothing refers to. The server does so each hour with a day.
 func (c calls) MMClean(ctx context.Context, sid string, hours int) (int, error) {
 	x, err := c.s.session(sid)
 	if err != nil {
@@ -371,13 +404,13 @@ func (c calls) MMClean(ctx context.Context, sid string, hours int) (int, error) 
 	if hours < 0 {
 		return 0, fail(mimei.ErrArg, "%d hours: want 0 or more", hours)
 	}
-	return c.s.clean(ctx, time.Now().Add(-time.Duration(hours)*time.Hour))
+	return c.s.clean(ctx, time.Duration(min(hours, maxGraceHours))*time.Hour)
 }
 
-// clean deletes the Mac files that nobody refers to, if they are older than a time.
+// clean deletes the Mac files that nobody has wanted for the time of grace.
 // A file that is being referred to just now stays: both take turns. Any error ends
 // it, for what cannot be read may refer to anything.
-func (s *Service) clean(ctx context.Context, before time.Time) (n int, err error) {
+func (s *Service) clean(ctx context.Context, grace time.Duration) (n int, err error) {
 	v, err := s.visit(ctx, KindFS, filesName, 0)
 	if errors.Is(err, atoll.ErrNotExist) {
 		return 0, nil
@@ -396,11 +429,11 @@ func (s *Service) clean(ctx context.Context, before time.Time) (n int, err error
 		if derr != nil {
 			return n, derr
 		}
-		err = t.ReadDirAttr(d.Ino, 0, func(e *files.Entry, a *files.Attr) bool {
-			if a == nil || a.Ctime > before.UnixNano() || !isDigest(e.Name) {
+		err = t.ReadDir(d.Ino, 0, func(e *files.Entry) bool {
+			if !isDigest(e.Name) {
 				return true
 			}
-			gone, cerr := s.cleanOne(ctx, t, d.Ino, e.Name)
+			gone, cerr := s.cleanOne(ctx, t, d.Ino, e.Name, grace)
 			if gone {
 				n++
 			}
@@ -412,13 +445,17 @@ func (s *Service) clean(ctx context.Context, before time.Time) (n int, err error
 	return n, err
 }
 
-func (s *Service) cleanOne(ctx context.Context, t tree, dir uint64, id string) (bool, error) {
+func (s *Service) cleanOne(ctx context.Context, t tree, dir uint64, id string, grace time.Duration) (bool, error) {
 	if err := s.keeping.Acquire(ctx, allKeepers); err != nil {
 		return false, err
 	}
 	defer s.keeping.Release(allKeepers)
-	who, err := s.referrer(ctx, id)
-	if err != nil || who != "" {
+	due := false
+	err := s.note(ctx, func(tx *db.Tx) (err error) {
+		due, err = unwanted(tx, id, grace)
+		return err
+	})
+	if err != nil || !due {
 		return false, err
 	}
 	s.log.InfoContext(ctx, "file deleted that nothing refers to", "file", id)
@@ -427,8 +464,34 @@ func (s *Service) cleanOne(ctx context.Context, t tree, dir uint64, id string) (
 	}
 	return true, s.note(ctx, func(tx *db.Tx) error {
 		tx.Del(db.Set, keyUp(id))
-		return forgetCID(tx, id)
+		_, err := tx.HDel(keyLoose, []byte(id))
+		return errors.Join(err, forgetCID(tx, id))
 	})
+}
+
+// unwanted reports whether the grace of a Mac file is over. It begins when the file is first
+// found with nothing referring to it, however its last reference went.
+func unwanted(tx *db.Tx, id string, grace time.Duration) (bool, error) {
+	who, err := referrer(tx, keyMedia, id)
+	if err != nil || who != "" {
+		return false, errors.Join(err, wanted(tx, id))
+	}
+	v, err := tx.HGet(keyLoose, []byte(id))
+	if err != nil {
+		return false, err
+	}
+	if v == nil {
+		_, err := tx.HSet(keyLoose, []byte(id), db.IntValue(tx.Now()))
+		return grace == 0, err
+	}
+	since, err := strconv.ParseInt(string(v.Text()), 10, 64)
+	return max(0, tx.Now()-since) >= grace.Milliseconds(), err
+}
+
+// wanted gives a Mac file all of its grace again.
+func wanted(tx *db.Tx, id string) error {
+	_, err := tx.HDel(keyLoose, []byte(id))
+	return err
 }
 
 // allKeepers is what the cleaner takes of Service.keeping, so that it is alone;

@@ -16,7 +16,15 @@ import (
 
 // References are the ids of files and media that a medium needs; what is referred
 // to by cur or by a version is not deleted. Each version has a set of them, named
-// by its digest, so that versions with the same references share it.
+// by its digest, so that versions with the same references share it. They are
+// in the database mimei/.system, with the Mac files that nothing refers to:
+//
+//	refs:<mid>    hash    id: how often cur refers to it
+//	vers:<mid>    hash    number of a version: refid
+//	set:<refid>   hash    the references of versions; never changed
+//	loose         hash    macid: when the cleaner first found it so, in ms since 1970
+
+var keyLoose = []byte("loose")
 
 func keyRefs(mid string) []byte      { return []byte("refs:" + mid) }
 func keyVers(mid string) []byte      { return []byte("vers:" + mid) }
@@ -229,6 +237,9 @@ func (c calls) MMAddRef(ctx context.Context, sid, mid string, fileids ...string)
 			if _, err := tx.HIncrBy(keyRefs(h.r.Mid), []byte(id), 1); err != nil {
 				return err
 			}
+			if err := wanted(tx, id); err != nil {
+				return err
+			}
 		}
 		return nil
 	})
@@ -341,19 +352,24 @@ func (c calls) MMGetRefs(ctx context.Context, sid, mid string, vers ...string) (
 // referrer returns a medium that refers to an id in cur or a version, or "".
 func (s *Service) referrer(ctx context.Context, id string) (who string, err error) {
 	err = s.book(ctx, func(tx *db.Tx) error {
-		media, err := tx.Members(db.Hash, keyMedia)
-		for _, mid := range media {
-			if err != nil || who != "" {
-				break
-			}
-			var held bool
-			if held, err = holds(tx, string(mid), id); held && string(mid) != id {
-				who = string(mid)
-			}
-		}
+		who, err = referrer(tx, keyMedia, id)
 		return err
 	})
 	return who, err
+}
+
+// referrer is that for the media whose records are under a key.
+func referrer(tx *db.Tx, key []byte, id string) (string, error) {
+	media, err := tx.Members(db.Hash, key)
+	if err != nil {
+		return "", err
+	}
+	for _, mid := range media {
+		if held, err := holds(tx, string(mid), id); err != nil || held && string(mid) != id {
+			return string(mid), err
+		}
+	}
+	return "", nil
 }
 
 // holds reports whether cur or a version of a medium refers to an id.

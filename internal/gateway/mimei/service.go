@@ -141,7 +141,7 @@ func (s *Service) tidy(ctx context.Context) {
 			if !s.Home() {
 				continue // another server has the files
 			}
-			if _, err := s.clean(ctx, time.Now().Add(-macGrace)); err != nil && ctx.Err() == nil {
+			if _, err := s.clean(ctx, macGrace); err != nil && ctx.Err() == nil {
 				s.log.Warn("unused files not deleted; trying again in an hour", "err", err)
 			}
 		}

@@ -32,9 +32,8 @@ const (
 //
 //	seed          string  of which the keys of users are made
 //	media         hash    mid: record
-//	refs:<mid>    hash    id: how often cur refers to it
-//	vers:<mid>    hash    number of a version: refid
-//	set:<refid>   hash    the references of versions; never changed
+//
+// Those of references are in refs.go.
 var (
 	keySeed  = []byte("seed")
 	keyMedia = []byte("media")
