@@ -30,6 +30,7 @@ var formats = []struct{ title, file string }{
 	{"Databases: what DUMP gives", "internal/gateway/resp/dump.go"},
 	{"MiMei: files named by their contents", "internal/gateway/mimei/mac.go"},
 	{"MiMei: references", "internal/gateway/mimei/refs.go"},
+	{"MiMei: media in the trash", "internal/gateway/mimei/trash.go"},
 	{"MiMei: exports of media", "internal/gateway/mimei/stream.go"},
 	{"Wire: frames between members", "internal/wire/format.go"},
 	{"NBD: memory shared with clients", "internal/gateway/nbd/shared.go"},

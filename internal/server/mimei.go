@@ -89,13 +89,29 @@ func (m mimeiBackend) Find(ctx context.Context, name string) (mimei.Medium, erro
 	if err == nil && rec.Kind == catalog.KindVolume {
 		err = fmt.Errorf("%q is a volume: %w", name, atoll.ErrNotExist)
 	}
-	return mimei.Medium{Name: rec.Name, Owner: rec.Owner, Kind: mimei.Kind(rec.Kind), Split: rec.Props[propKeyspace] == "split"}, err
+	return mimei.Medium{ID: rec.ID.String(), Name: rec.Name, Owner: rec.Owner, Kind: mimei.Kind(rec.Kind), Split: rec.Props[propKeyspace] == "split"}, err
 }
 
 // Remove implements mimei.Backend.
 func (m mimeiBackend) Remove(ctx context.Context, name string) error {
 	_, err := m.b.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: name})
 	return err
+}
+
+// NameOf implements mimei.Backend.
+func (m mimeiBackend) NameOf(ctx context.Context, id string) (string, error) {
+	parsed, err := atoll.ParseMediumID(id)
+	if err != nil {
+		return "", fmt.Errorf("medium %q: %w", id, atoll.ErrNotExist)
+	}
+	rec, err := m.b.s.cat.Medium(ctx, parsed)
+	switch {
+	case err != nil || rec.State == catalog.MediumTrashed:
+		return "", err
+	case rec.State != catalog.MediumLive:
+		return "", fmt.Errorf("medium %s is deleted: %w", id, atoll.ErrNotExist)
+	}
+	return rec.Name, nil
 }
 
 // Visit implements mimei.Backend.

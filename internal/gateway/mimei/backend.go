@@ -25,6 +25,9 @@ type Backend interface {
 	Find(ctx context.Context, name string) (Medium, error)
 	// Remove moves a medium to the trash.
 	Remove(ctx context.Context, name string) error
+	// NameOf returns the name of the medium with an id, "" while it is in the trash;
+	// ErrNotExist when it is gone for good.
+	NameOf(ctx context.Context, id string) (string, error)
 	// Visit opens a medium, or with number a version of it to read. It fails with
 	// *Elsewhere when another server has the medium open.
 	Visit(ctx context.Context, kind Kind, name string, number uint64) (*Visit, error)
@@ -62,6 +65,7 @@ type User struct {
 // Medium is a medium that is there, or is to be made.
 type Medium struct {
 	Name, Owner, Description string
+	ID                       string // of one that is there; never used twice
 	Kind                     Kind
 	Split                    bool // a database whose types have keys of their own
 }

@@ -411,6 +411,9 @@ func (c calls) MMClean(ctx context.Context, sid string, hours int) (int, error) 
 // A file that is being referred to just now stays: both take turns. Any error ends
 // it, for what cannot be read may refer to anything.
 func (s *Service) clean(ctx context.Context, grace time.Duration) (n int, err error) {
+	if _, err := s.review(ctx, ""); err != nil {
+		return 0, err
+	}
 	v, err := s.visit(ctx, KindFS, filesName, 0)
 	if errors.Is(err, atoll.ErrNotExist) {
 		return 0, nil
@@ -473,6 +476,9 @@ func (s *Service) cleanOne(ctx context.Context, t tree, dir uint64, id string, g
 // found with nothing referring to it, however its last reference went.
 func unwanted(tx *db.Tx, id string, grace time.Duration) (bool, error) {
 	who, err := referrer(tx, keyMedia, id)
+	if err == nil && who == "" {
+		who, err = referrer(tx, keyTrash, id)
+	}
 	if err != nil || who != "" {
 		return false, errors.Join(err, wanted(tx, id))
 	}

@@ -204,34 +204,6 @@ func (s *Service) eachRecord(ctx context.Context, fn func(*record)) error {
 	return err
 }
 
-// MMDelete moves a medium to the trash, from which an administrator can take it
-// back. ErrReferenced if others refer to it, unless opt has "force=true".
-func (c calls) MMDelete(ctx context.Context, sid, mid string, opt ...string) error {
-	_, r, err := c.s.medium(ctx, sid, mid, mimei.RightAdmin)
-	if err != nil {
-		return err
-	}
-	if !slices.Contains(opt, "force=true") {
-		who, err := c.s.referrer(ctx, r.Mid)
-		if err != nil {
-			return err
-		}
-		if who != "" {
-			return fail(mimei.ErrReferenced, "medium %s refers to it; force=true deletes it all the same", who)
-		}
-	}
-	c.s.closeAll(ctx, r.Mid)
-	if err := c.s.backend.Remove(ctx, r.name()); err != nil && !errors.Is(err, atoll.ErrNotExist) {
-		return err
-	}
-	err = c.s.note(ctx, func(tx *db.Tx) error {
-		_, err := tx.HDel(keyMedia, []byte(r.Mid))
-		return err
-	})
-	c.s.forget(r.Mid)
-	return err
-}
-
 // closeAll closes the handles of a medium.
 func (s *Service) closeAll(ctx context.Context, mid string) {
 	var all []*handle

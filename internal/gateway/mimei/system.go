@@ -33,7 +33,7 @@ const (
 //	seed          string  of which the keys of users are made
 //	media         hash    mid: record
 //
-// Those of references are in refs.go.
+// Those of references are in refs.go and trash.go.
 var (
 	keySeed  = []byte("seed")
 	keyMedia = []byte("media")
@@ -60,6 +60,8 @@ type record struct {
 	Restoring uint64 `json:"restoring"`
 	// Importing says that cur is a part of what is being imported.
 	Importing bool `json:"importing"`
+	// Trashing is the id of the medium that MMDelete last began to move to the trash.
+	Trashing string `json:"trashing"`
 }
 
 func (r *record) name() string {
@@ -136,6 +138,13 @@ func (s *Service) record(ctx context.Context, mid string) (*record, error) {
 		r, err = load(tx, mid)
 		return err
 	})
+	if errors.Is(err, mimei.ErrNotExist) { // it may have been taken out of the trash
+		if back, err := s.review(ctx, mid+":"); err != nil {
+			return nil, err
+		} else if back {
+			return s.change(ctx, mid, func(_ *db.Tx, r *record) error { r.Trashing = ""; return nil })
+		}
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -457,19 +457,19 @@ func (c calls) MMClone(ctx context.Context, sid, mid, ver, mark string) (string,
 	if err := c.s.mayCreate(ctx, x); err != nil {
 		return "", err
 	}
-	// The references first: they must be there before what needs them.
-	err = c.s.note(ctx, func(tx *db.Tx) error {
-		refs, err := boundRefs(tx, from.Mid, v.Number)
+	return r.Mid, c.s.create(ctx, r, func(m Medium) error {
+		// The references first: they must be there before what needs them.
+		err := c.s.note(ctx, func(tx *db.Tx) error {
+			refs, err := boundRefs(tx, from.Mid, v.Number)
+			if err != nil {
+				return err
+			}
+			return writeRefs(tx, keyRefs(r.Mid), refs)
+		})
 		if err != nil {
 			return err
 		}
-		return writeRefs(tx, keyRefs(r.Mid), refs)
-	})
-	if err != nil {
-		return "", err
-	}
-	return r.Mid, c.s.create(ctx, r, func(m Medium) error {
-		err := c.s.backend.Clone(ctx, from.name(), v.Number, m)
+		err = c.s.backend.Clone(ctx, from.name(), v.Number, m)
 		if errors.Is(err, atoll.ErrExist) { // of a try that we crashed in
 			if err = c.s.backend.Remove(ctx, m.Name); err == nil {
 				err = c.s.backend.Clone(ctx, from.name(), v.Number, m)
