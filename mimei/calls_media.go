@@ -62,8 +62,8 @@ func (c *Client) MMRestore(sid, mid, ver string, opt ...string) error {
 }
 
 // MMDelVers deletes versions and returns how many there were; "cur" takes back
-// what has changed since the last. A released version is not deleted, nor are the
-// others then.
+// what has changed since the last. A released version is not deleted, nor one that
+// is referred to by its number unless "force=true" is among them, nor are the others then.
 func (c *Client) MMDelVers(sid, mid string, vers ...string) (int64, error) {
 	return ask[int64](c, "MMDelVers", flat(vers, sid, mid)...)
 }

@@ -213,6 +213,12 @@ func (c calls) MMAddRef(ctx context.Context, sid, mid string, fileids ...string)
 	if err != nil {
 		return 0, err
 	}
+	if slices.ContainsFunc(fileids, func(id string) bool { return strings.Contains(id, ":") }) {
+		if err := c.s.dropping.Acquire(ctx, allKeepers); err != nil {
+			return 0, fmt.Errorf("wait for the deletion of versions: %w", atoll.ErrTimeout)
+		}
+		defer c.s.dropping.Release(allKeepers)
+	}
 	if err := c.s.keeping.Acquire(ctx, 1); err != nil {
 		return 0, fmt.Errorf("wait for the cleaning of files: %w", atoll.ErrTimeout)
 	}

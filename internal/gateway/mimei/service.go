@@ -47,6 +47,8 @@ type Service struct {
 
 	// keeping is taken by those who make references, and wholly by who deletes files.
 	keeping *semaphore.Weighted
+	// dropping is taken by those who delete versions, and wholly by who refers to one.
+	dropping *semaphore.Weighted
 
 	calls  sync.WaitGroup // those under way
 	quit   chan struct{}
@@ -67,6 +69,7 @@ type Service struct {
 // Open starts a service. It makes nothing in the cluster before somebody calls.
 func Open(o Options) *Service {
 	s := &Service{backend: o.Backend, idle: o.Idle, log: o.Log, quit: make(chan struct{}), keeping: semaphore.NewWeighted(allKeepers)}
+	s.dropping = semaphore.NewWeighted(allKeepers)
 	if s.idle == 0 {
 		s.idle = time.Hour
 	}

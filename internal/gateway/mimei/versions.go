@@ -115,8 +115,8 @@ func (s *Service) revise(ctx context.Context, sid, mid string) (h history, done 
 
 // MMBackup makes a version of what is committed, with the references, and returns
 // its number. Options: delref=true takes the references from cur, rmlastver=true
-// deletes the version before unless it is released, ifchanged=true makes none when
-// nothing has changed.
+// deletes the version before unless it is released or referred to, ifchanged=true
+// makes none when nothing has changed.
 func (c calls) MMBackup(ctx context.Context, sid, mid, memo string, opt ...string) (string, error) {
 	for _, o := range opt {
 		if !slices.Contains([]string{"", "delref=true", "delref=false", "rmlastver=true", "rmlastver=false", "ifchanged=true", "ifchanged=false"}, o) {
@@ -146,7 +146,12 @@ func (c calls) MMBackup(ctx context.Context, sid, mid, memo string, opt ...strin
 		return "", err
 	}
 	if old != nil && old.Number != h.Release && slices.Contains(opt, "rmlastver=true") {
-		if err := c.s.drop(ctx, h.r, old.Number); err != nil {
+		done, err := c.s.unneeded(ctx, h.r, []Version{*old})
+		if err == nil {
+			defer done()
+			err = c.s.drop(ctx, h.r, old.Number)
+		}
+		if err != nil && !errors.Is(err, mimei.ErrReferenced) {
 			return "", err
 		}
 	}
@@ -251,8 +256,8 @@ func (s *Service) restore(ctx context.Context, mid string, number uint64) error 
 }
 
 // MMDelVers deletes versions and returns how many there were; "cur" takes back
-// what has changed since the last. A released version is not deleted, nor are the
-// others then.
+// what has changed since the last. A released version is not deleted, nor one that
+// is referred to by its number unless "force=true" is among them, nor are the others then.
 func (c calls) MMDelVers(ctx context.Context, sid, mid string, vers ...string) (int64, error) {
 	if len(vers) == 0 {
 		return 0, fail(mimei.ErrArg, "name the versions; MMDelete deletes the medium")
@@ -262,7 +267,7 @@ func (c calls) MMDelVers(ctx context.Context, sid, mid string, vers ...string) (
 		return 0, err
 	}
 	defer done()
-	var drop []uint64
+	var drop []Version
 	undo := false
 	for _, ver := range vers {
 		if ver == "cur" {
@@ -270,13 +275,20 @@ func (c calls) MMDelVers(ctx context.Context, sid, mid string, vers ...string) (
 			continue
 		}
 		v, err := h.find(ver)
-		if err != nil || ver == "" || slices.Contains(drop, v.Number) {
+		if err != nil || ver == "" || slices.ContainsFunc(drop, func(d Version) bool { return d.Number == v.Number }) {
 			continue
 		}
 		if v.Number == h.Release {
 			return 0, fail(mimei.ErrReleased, "version %s is released; release another first", label(*v))
 		}
-		drop = append(drop, v.Number)
+		drop = append(drop, *v)
+	}
+	if !slices.Contains(vers, "force=true") {
+		done, err := c.s.unneeded(ctx, h.r, drop)
+		if err != nil {
+			return 0, err
+		}
+		defer done()
 	}
 	if undo {
 		if err := c.s.discard(ctx, h); err != nil {
@@ -287,12 +299,32 @@ func (c calls) MMDelVers(ctx context.Context, sid, mid string, vers ...string) (
 	if _, err := c.s.change(ctx, h.r.Mid, func(_ *db.Tx, r *record) error { r.Last = h.next() - 1; return nil }); err != nil {
 		return 0, err
 	}
-	for i, number := range drop {
-		if err := c.s.drop(ctx, h.r, number); err != nil {
+	for i, v := range drop {
+		if err := c.s.drop(ctx, h.r, v.Number); err != nil {
 			return int64(i), err
 		}
 	}
 	return int64(len(drop)), nil
+}
+
+// unneeded fails with ErrReferenced if a medium refers to one of some versions. Else none
+// begins to until done is called.
+func (s *Service) unneeded(ctx context.Context, r *record, vers []Version) (done func(), err error) {
+	if err := s.dropping.Acquire(ctx, 1); err != nil {
+		return nil, fmt.Errorf("wait for references to versions: %w", atoll.ErrTimeout)
+	}
+	done = func() { s.dropping.Release(1) }
+	for _, v := range vers {
+		who, err := s.referrer(ctx, r.Mid+":"+label(v))
+		if err == nil && who != "" {
+			err = fail(mimei.ErrReferenced, "medium %s refers to version %s; force=true deletes it all the same", who, label(v))
+		}
+		if err != nil {
+			done()
+			return nil, err
+		}
+	}
+	return done, nil
 }
 
 // drop deletes a version, then what its references held.
