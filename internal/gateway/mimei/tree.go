@@ -443,14 +443,23 @@ func (to *spot) copyData(ctx context.Context, from origin, a files.Attr, ino uin
 	return err
 }
 
-// clear removes everything.
-func (t tree) clear(ctx context.Context) error {
+// clear removes everything. With content it is a File, whose one file is replaced by an
+// empty one: it must never be without.
+func (t tree) clear(ctx context.Context, content bool) error {
 	all, err := t.list(rootIno)
 	for _, i := range all {
 		if err != nil {
 			return err
 		}
-		err = t.removeAll(ctx, rootIno, i.FName)
+		if !content || i.FName != contentName[1:] || i.FIsDir {
+			err = t.removeAll(ctx, rootIno, i.FName)
+		}
+	}
+	if err == nil && content {
+		tmp := unused()
+		if _, err = t.Make(rootIno, tmp, files.Make{Mode: unix.S_IFREG | 0o644}); err == nil {
+			err = t.Rename(rootIno, tmp, rootIno, contentName[1:], 0)
+		}
 	}
 	if err != nil {
 		return err

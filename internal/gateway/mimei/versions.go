@@ -357,8 +357,8 @@ func (s *Service) clear(ctx context.Context, r *record) error {
 		err = v.DB.Update(ctx, func(tx *db.Tx) error { tx.Clear(); return nil })
 	} else if v.Files == nil {
 		_, err = v.far.call(ctx, "Flush", nil)
-	} else if err = (tree{v.Files}).clear(ctx); err == nil && r.Type == mimei.File {
-		err = s.addContent(ctx, r)
+	} else {
+		err = tree{v.Files}.clear(ctx, r.Type == mimei.File)
 	}
 	if err != nil {
 		return err
