@@ -367,7 +367,7 @@ func (c *Client) Zadd(mmsid, key string, args ...ScorePair) (int64, error) {
 }
 
 // Zaddwithseq gives members the number of this change as their score, and returns
-// it.
+// it. In a transaction they get that of Commit in the end, which nobody knows yet.
 func (c *Client) Zaddwithseq(mmsid, key string, members ...string) (int64, error) {
 	return ask[int64](c, "Zaddwithseq", flat(members, mmsid, key)...)
 }

@@ -82,7 +82,7 @@ func (c calls) Zadd(ctx context.Context, mmsid, key string, args ...mimei.ScoreP
 }
 
 // Zaddwithseq gives members the number of this change as their score, and returns
-// it.
+// it. In a transaction they get that of Commit in the end, which nobody knows yet.
 func (c calls) Zaddwithseq(ctx context.Context, mmsid, key string, members ...string) (ret int64, err error) {
 	if len(members) == 0 {
 		return 0, fail(mimei.ErrArg, "want one member at least")
@@ -91,9 +91,7 @@ func (c calls) Zaddwithseq(ctx context.Context, mmsid, key string, members ...st
 		return 0, err
 	}
 	err = c.s.grow(ctx, mmsid, func(d data) error {
-		if ret == 0 { // and the same when a transaction does it again
-			ret = int64(d.Seq()) + 1
-		}
+		ret = int64(d.OwnSeq())
 		s, err := d.score(ret)
 		for _, m := range members {
 			if err == nil {

@@ -561,9 +561,6 @@ func (c calls) MFReaddir(ctx context.Context, fsid string, count ...int) ([]*mim
 	}
 	out := f.list[:n:n]
 	f.list = f.list[n:]
-	if len(count) == 0 || count[0] <= 0 {
-		f.begun = false // the next call begins again
-	}
 	return out, nil
 }
 

@@ -78,6 +78,7 @@ func TestFiles(t *testing.T) {
 	if got := names(p.do("MFReaddir", dir, -1)); !slices.Equal(got, []string{"a", "b", "c", "e"}) {
 		t.Errorf("directory: %v", got)
 	}
+	dir = p.text("MFOpenByPath", sid, mid, "/d", 0)
 	for _, want := range [][]string{{"a", "b", "c"}, {"e"}, nil} {
 		if got := names(p.do("MFReaddir", dir, 3)); !slices.Equal(got, want) {
 			t.Errorf("page: %v, want %v", got, want)

@@ -247,6 +247,14 @@ func (h *handle) inTx(tx *db.Txn, fn func(*db.Tx) error) error {
 	return replaced(err)
 }
 
+// late returns db.ErrTxTimeout if a transaction has run out of time, else nil.
+func late(tx *db.Txn) error {
+	if err := tx.Run(func(*db.Tx) error { return nil }); errors.Is(err, db.ErrTxTimeout) {
+		return err
+	}
+	return nil
+}
+
 // replaced tells of a transaction that ended with the database it ran on.
 func replaced(err error) error {
 	if errors.Is(err, atoll.ErrClosed) || errors.Is(err, db.ErrTxDone) {
@@ -267,6 +275,9 @@ func (c calls) Begin(ctx context.Context, dbsid string, timeout int) error {
 	h, d, err := c.s.database(ctx, dbsid, true)
 	if err != nil {
 		return err
+	}
+	if old := h.open(); old != nil && late(old) != nil {
+		return h.inTx(old, func(*db.Tx) error { return nil }) // which tells of it, once
 	}
 	tx, err := d.Begin(ctx, time.Duration(timeout)*time.Second)
 	if err != nil {
@@ -341,8 +352,9 @@ func (c calls) Commit(ctx context.Context, dbsid string, id ...string) error {
 // Rollback ends a transaction without a change.
 func (c calls) Rollback(ctx context.Context, dbsid string) error {
 	tx, err := c.s.endTx(ctx, dbsid)
-	if err == nil {
-		tx.Rollback()
+	if err != nil {
+		return err
 	}
-	return err
+	defer tx.Rollback()
+	return late(tx)
 }

@@ -280,6 +280,10 @@ func (db *DB) ReadOnly() bool { return db.version }
 // Seq returns the number of the last change.
 func (tx *Tx) Seq() uint64 { return tx.counters.seq }
 
+// OwnSeq returns the number of the change that is being made, which is higher than those of
+// all before. In a transaction it is another at Commit.
+func (tx *Tx) OwnSeq() uint64 { return tx.seq() }
+
 // Now returns the time at which the turn began, in ms since 1970; of a version,
 // the time when it was taken. Expiry is judged by it.
 func (tx *Tx) Now() int64 { return tx.now }
