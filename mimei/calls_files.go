@@ -131,9 +131,10 @@ func (c *Client) FSSetMime(sid, mmfsid, path, mimeType string) error {
 
 // FSCopy copies a file or directory to dst in the file system of fsid. src is a path
 // there, in version srcVer if that is not empty, "mm://mid[:ver]/path" or a macid. A
-// file at dst is replaced at one moment, a directory is not.
+// file at dst is replaced at one moment, a directory is not. With a mid for fsid there
+// is no session, and the rights are a guest's.
 func (c *Client) FSCopy(fsid, dst, src, srcVer string) error {
-	return tell(c, "FSCopy", fsid, dst, src, srcVer)
+	return tell(c.slow(), "FSCopy", fsid, dst, src, srcVer)
 }
 
 // MFOpenTempFile makes an empty file of the session's own. It is gone with its
@@ -158,7 +159,7 @@ func (c *Client) MFTemp2Ipfs(fsid, mid string) (string, error) {
 // MFSetCid makes the contents of a medium that is a file those of a Mac file or CID, and a
 // version of that, whose number it returns.
 func (c *Client) MFSetCid(sid, mid, cid string) (string, error) {
-	return ask[string](c, "MFSetCid", sid, mid, cid)
+	return ask[string](c.slow(), "MFSetCid", sid, mid, cid)
 }
 
 // MFOpenMacFile opens a Mac file that a medium refers to in cur or a version; with

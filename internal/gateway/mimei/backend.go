@@ -121,12 +121,14 @@ type Files interface {
 	Rmdir(parent uint64, name string) error
 	SetAttr(ctx context.Context, ino uint64, s fs.Set) (fs.Attr, error)
 	GetXattr(ino uint64, name string) ([]byte, error)
+	ListXattr(ino uint64) ([]string, error)
 	SetXattr(ino uint64, name string, value []byte, flags uint32) error
 	RemoveXattr(ino uint64, name string) error
 
 	Read(ctx context.Context, ino uint64, p []byte, off int64) (int, error)
 	Write(ctx context.Context, ino uint64, p []byte, off int64, kill bool) error
 	Copy(ctx context.Context, from uint64, off int64, to uint64, dst, n int64) (int64, error)
+	Seek(ino uint64, off int64, hole bool) (int64, error)
 	Fsync(ctx context.Context, ino uint64) error
 
 	Hold(ino uint64)

@@ -78,7 +78,10 @@ func (s *Service) Call(ctx context.Context, name string, args []any) (any, error
 }
 
 // slow has the calls that read or write whole media.
-var slow = map[string]bool{"MMExport": true, "MMImport": true, "MMSync": true, "MMPublish": true, "MMProvide": true, "MMSum": true, "MMDiff": true, "CheckIntegrity": true}
+var slow = map[string]bool{
+	"MMExport": true, "MMImport": true, "MMSync": true, "MMPublish": true, "MMProvide": true, "MMSum": true, "MMDiff": true, "CheckIntegrity": true,
+	"FSCopy": true, "MFSetCid": true,
+}
 
 // arguments turns plain values into what the function takes.
 func (f *function) arguments(ctx context.Context, args []any) ([]reflect.Value, error) {

@@ -92,6 +92,7 @@ type response struct {
 	Attrs   []fs.Attr
 	Entries []fs.Entry
 	Usage   fs.Usage
+	Names   []string
 	Data    []byte
 	Len     int64
 	Changes []mimei.Change
@@ -411,6 +412,12 @@ func (f *far) GetXattr(ino uint64, name string) ([]byte, error) {
 	return a.Data, err
 }
 
+// ListXattr implements Files.
+func (f *far) ListXattr(ino uint64) ([]string, error) {
+	a, err := f.now(question{Op: "listxattr", Ino: ino})
+	return a.Names, err
+}
+
 // SetXattr implements Files.
 func (f *far) SetXattr(ino uint64, name string, value []byte, flags uint32) error {
 	return f.tell(question{Op: "setxattr", Ino: ino, Name: name, Data: value, Flags: flags})
@@ -451,6 +458,16 @@ func (f *far) Write(ctx context.Context, ino uint64, p []byte, off int64, kill b
 // Copy implements Files.
 func (f *far) Copy(ctx context.Context, from uint64, off int64, to uint64, dst, n int64) (int64, error) {
 	a, err := f.do(ctx, question{Op: "copy", Ino: from, Off: off, To: to, Dst: dst, Len: n})
+	return a.Len, err
+}
+
+// Seek implements Files.
+func (f *far) Seek(ino uint64, off int64, hole bool) (int64, error) {
+	q := question{Op: "seek", Ino: ino, Off: off}
+	if hole {
+		q.Flags = 1
+	}
+	a, err := f.now(q)
 	return a.Len, err
 }
 

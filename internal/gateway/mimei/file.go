@@ -633,11 +633,20 @@ func (c calls) MFSetObject(ctx context.Context, fsid string, obj any) error {
 			return err
 		}
 	}
-	fresh, err := t.Temp(rootIno, files.Make{Mode: unix.S_IFREG | 0o644})
+	old, err := t.Attr(ino)
 	if err != nil {
 		return err
 	}
-	err = t.Write(ctx, fresh.Ino, text, 0, false)
+	if old.IsDir() {
+		return files.ErrIsDir
+	}
+	fresh, err := t.Temp(rootIno, files.Make{Mode: unix.S_IFREG | old.Mode&0o777, UID: old.UID, GID: old.GID})
+	if err != nil {
+		return err
+	}
+	if err = t.copyAttrs(t, ino, fresh.Ino, attrType); err == nil {
+		err = t.Write(ctx, fresh.Ino, text, 0, false)
+	}
 	if err == nil && kind != "" {
 		err = t.SetXattr(fresh.Ino, attrType, []byte(kind), 0)
 	}

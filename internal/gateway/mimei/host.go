@@ -275,6 +275,10 @@ var deeds = map[string]func(context.Context, Files, *question, *response) error{
 		a.Data, err = f.GetXattr(q.Ino, q.Name)
 		return err
 	},
+	"listxattr": func(_ context.Context, f Files, q *question, a *response) (err error) {
+		a.Names, err = f.ListXattr(q.Ino)
+		return err
+	},
 	"setxattr": func(_ context.Context, f Files, q *question, _ *response) error {
 		return f.SetXattr(q.Ino, q.Name, q.Data, q.Flags)
 	},
@@ -290,6 +294,10 @@ var deeds = map[string]func(context.Context, Files, *question, *response) error{
 	},
 	"copy": func(ctx context.Context, f Files, q *question, a *response) (err error) {
 		a.Len, err = f.Copy(ctx, q.Ino, q.Off, q.To, q.Dst, q.Len)
+		return err
+	},
+	"seek": func(_ context.Context, f Files, q *question, a *response) (err error) {
+		a.Len, err = f.Seek(q.Ino, q.Off, q.Flags != 0)
 		return err
 	},
 	"fsync": func(ctx context.Context, f Files, q *question, _ *response) error { return f.Fsync(ctx, q.Ino) },

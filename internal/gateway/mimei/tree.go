@@ -1,6 +1,7 @@
 package mimei
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"maps"
@@ -279,7 +280,8 @@ func (c calls) FSSetMime(ctx context.Context, sid, mmfsid, path, mimeType string
 
 // FSCopy copies a file or directory to dst in the file system of fsid. src is a path
 // there, in version srcVer if that is not empty, "mm://mid[:ver]/path" or a macid. A
-// file at dst is replaced at one moment, a directory is not.
+// file at dst is replaced at one moment, a directory is not. With a mid for fsid there
+// is no session, and the rights are a guest's.
 func (c calls) FSCopy(ctx context.Context, fsid, dst, src, srcVer string) error {
 	sid := fsid
 	if _, err := c.s.session(fsid); err != nil {
@@ -376,7 +378,7 @@ func (to *spot) copy(ctx context.Context, from origin, a files.Attr, dir uint64,
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	m := files.Make{Mode: a.Mode}
+	m := files.Make{Mode: a.Mode &^ (unix.S_ISUID | unix.S_ISGID)} // the copy is root's
 	if a.Mode&unix.S_IFMT == unix.S_IFLNK {
 		target, err := from.Readlink(a.Ino)
 		if err != nil {
@@ -385,6 +387,9 @@ func (to *spot) copy(ctx context.Context, from origin, a files.Attr, dir uint64,
 		m.Target = target
 	}
 	made, err := to.Make(dir, name, m)
+	if err == nil {
+		err = to.copyAttrs(from.tree, a.Ino, made.Ino)
+	}
 	if err != nil {
 		return err
 	}
@@ -426,12 +431,18 @@ func (to *spot) copyData(ctx context.Context, from origin, a files.Attr, ino uin
 		r.size = r.mac.size
 	}
 	p := make([]byte, min(copyPiece, r.size))
-	for pos := int64(0); pos < r.size; {
-		n, err := r.readAt(p[:min(copyPiece, r.size-pos)], pos)
-		if err == nil && n == 0 {
-			break // it became shorter meanwhile
+	for pos, end := int64(0), int64(0); pos < r.size; {
+		var err error
+		if pos == end {
+			if pos, end, err = r.stretch(pos); err != nil {
+				return err
+			}
 		}
-		if err == nil {
+		n, err := r.readAt(p[:min(copyPiece, end-pos)], pos)
+		if err == nil && n == 0 {
+			break // there is no more, or it became shorter meanwhile
+		}
+		if err == nil && bytes.Count(p[:n], []byte{0}) < n {
 			err = to.Write(ctx, ino, p[:n], pos, false)
 		}
 		if err != nil {
@@ -441,6 +452,43 @@ func (to *spot) copyData(ctx context.Context, from origin, a files.Attr, ino uin
 	}
 	_, err := to.SetAttr(ctx, ino, files.Set{Fields: files.SetSize, Size: r.size})
 	return err
+}
+
+// stretch returns where the next data from pos on begin and end; the same if there are none.
+// Of a Mac file it is the next piece, since its holes have to be verified, too.
+func (r *reader) stretch(pos int64) (start, end int64, err error) {
+	if r.mac != nil {
+		return pos, min(pos+macPiece, r.size), nil
+	}
+	if start, err = r.t.Seek(r.ino, pos, false); err == nil {
+		end, err = r.t.Seek(r.ino, start, true)
+	}
+	if errors.Is(err, files.ErrNoData) {
+		return pos, pos, nil
+	}
+	return min(start, r.size), min(end, r.size), err
+}
+
+// copyAttrs gives an inode the ACLs of another, and the attributes that users have set, but
+// for those named.
+func (t tree) copyAttrs(from tree, src, dst uint64, but ...string) error {
+	names, err := from.ListXattr(src)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if name == attrNext || slices.Contains(but, name) || !strings.HasPrefix(name, "user.") && !strings.HasPrefix(name, "system.posix_acl_") {
+			continue
+		}
+		v, err := from.GetXattr(src, name)
+		if err == nil {
+			err = t.SetXattr(dst, name, v, 0)
+		}
+		if err != nil && !errors.Is(err, files.ErrNoAttr) {
+			return err
+		}
+	}
+	return nil
 }
 
 // clear removes everything. With content it is a File, whose one file is replaced by an
