@@ -122,7 +122,8 @@ func (c *Client) SetUserInfo(sid string, m map[string]any) error {
 // GrantService says what a user may ask of this cluster, or with uid "" everyone of whom
 // nothing else is said. Without terms that is forgotten. Services and their terms are
 //
-//	mimei  create: whether the user may make media ("true"); media: how many ("" any)
+//	mimei  create: whether the user may make media ("true"); media: how many ("" any);
+//	       bytes: how much its Mac files and temporary ones may have ("" any)
 //	sync   allow: whether the user may have media fetched from other clusters ("false")
 //
 // Only administrators may, who may do all of that themselves.

@@ -21,10 +21,11 @@ func keyService(name string) []byte { return []byte("service:" + name) }
 
 // Services that GrantService knows, with their terms.
 const (
-	serviceMedia = "mimei" // to make media: create, media
+	serviceMedia = "mimei" // to make media: create, media, bytes
 	serviceSync  = "sync"  // to have the cluster fetch media from others: allow
 	termCreate   = "create"
 	termMedia    = "media"
+	termBytes    = "bytes"
 	termAllow    = "allow"
 	maxUserInfo  = 64 << 10
 )
@@ -107,7 +108,8 @@ func (s *Service) userInfo(ctx context.Context, sid string, args []string) (any,
 // GrantService says what a user may ask of this cluster, or with uid "" everyone of whom
 // nothing else is said. Without terms that is forgotten. Services and their terms are
 //
-//	mimei  create: whether the user may make media ("true"); media: how many ("" any)
+//	mimei  create: whether the user may make media ("true"); media: how many ("" any);
+//	       bytes: how much its Mac files and temporary ones may have ("" any)
 //	sync   allow: whether the user may have media fetched from other clusters ("false")
 //
 // Only administrators may, who may do all of that themselves.
@@ -122,7 +124,7 @@ func (c calls) GrantService(ctx context.Context, sid, uid, service string, terms
 	if uid != "" && !isDigest(uid) {
 		return fail(mimei.ErrArg, "user %q is no uid", shorten(uid))
 	}
-	known := map[string][]string{serviceMedia: {termCreate, termMedia}, serviceSync: {termAllow}}[service]
+	known := map[string][]string{serviceMedia: {termCreate, termMedia, termBytes}, serviceSync: {termAllow}}[service]
 	if known == nil {
 		return fail(mimei.ErrArg, "service %q: want %s or %s", shorten(service), serviceMedia, serviceSync)
 	}
@@ -130,13 +132,16 @@ func (c calls) GrantService(ctx context.Context, sid, uid, service string, terms
 		if !slices.Contains(known, name) {
 			return fail(mimei.ErrArg, "service %s has no term %q; want one of %v", service, shorten(name), known)
 		}
-		if name == termMedia {
+		switch name {
+		case termMedia:
 			_, err = strconv.ParseUint(v, 10, 31)
-		} else {
+		case termBytes:
+			_, err = strconv.ParseUint(v, 10, 63)
+		default:
 			_, err = strconv.ParseBool(v)
 		}
 		if err != nil && v != "" {
-			return fail(mimei.ErrArg, "term %s of service %s is %q; want true or false, or a number of media", name, service, shorten(v))
+			return fail(mimei.ErrArg, "term %s of service %s is %q; want true or false, or a number of media or bytes", name, service, shorten(v))
 		}
 	}
 	return c.s.note(ctx, func(tx *db.Tx) error { return writeMap(tx, keyService(service), []byte(uid), terms) })

@@ -112,6 +112,7 @@ type Files interface {
 	ReadDir(ino, cookie uint64, fn func(*fs.Entry) bool) error
 	ReadDirAttr(ino, cookie uint64, fn func(*fs.Entry, *fs.Attr) bool) error
 	Usage(ctx context.Context, dir uint64) (fs.Usage, error)
+	Quota(ctx context.Context, id uint64) (fs.Quota, fs.Usage, error)
 
 	Make(parent uint64, name string, m fs.Make) (fs.Attr, error)
 	Temp(parent uint64, m fs.Make) (fs.Attr, error)

@@ -92,6 +92,7 @@ type response struct {
 	Attrs   []fs.Attr
 	Entries []fs.Entry
 	Usage   fs.Usage
+	Quota   fs.Quota
 	Names   []string
 	Data    []byte
 	Len     int64
@@ -368,6 +369,12 @@ func (f *far) ReadDirAttr(ino, cookie uint64, fn func(*fs.Entry, *fs.Attr) bool)
 func (f *far) Usage(ctx context.Context, dir uint64) (fs.Usage, error) {
 	a, err := f.do(ctx, question{Op: "usage", Ino: dir})
 	return a.Usage, err
+}
+
+// Quota implements Files.
+func (f *far) Quota(ctx context.Context, id uint64) (fs.Quota, fs.Usage, error) {
+	a, err := f.do(ctx, question{Op: "quota", Ino: id})
+	return a.Quota, a.Usage, err
 }
 
 // Make implements Files.

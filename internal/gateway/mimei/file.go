@@ -27,6 +27,8 @@ type file struct {
 	append bool
 	mac    *macFile // not nil: it never changes
 	pieces pieces   // of a temporary one
+	room   *int64   // of a temporary one: what its user had left when it was made; nil if any
+	spent  int64    // of that; guarded by Service.mu
 
 	mu    sync.Mutex // guards the fields below
 	visit *Visit     // for which ino was found
@@ -354,6 +356,9 @@ func (c calls) MFSetData(ctx context.Context, fsid string, data []byte, start in
 			return 0, err
 		}
 	}
+	if err := c.s.spend(h, len(data)); err != nil {
+		return 0, err
+	}
 	if err := h.untype(t, ino); err != nil {
 		return 0, err
 	}
@@ -632,6 +637,9 @@ func (c calls) MFSetObject(ctx context.Context, fsid string, obj any) error {
 		if text, err = value.Marshal(x); err != nil {
 			return err
 		}
+	}
+	if err := c.s.spend(h, len(text)); err != nil {
+		return err
 	}
 	old, err := t.Attr(ino)
 	if err != nil {

@@ -76,6 +76,7 @@ func (s *Service) endHandle(ctx context.Context, h *handle) bool {
 	_, open := s.mu.handles[h.id]
 	delete(s.mu.handles, h.id)
 	delete(h.session.handles, h.id)
+	s.giveBack(h)
 	s.mu.Unlock()
 	if open {
 		h.close(ctx)

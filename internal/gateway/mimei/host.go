@@ -250,6 +250,10 @@ var deeds = map[string]func(context.Context, Files, *question, *response) error{
 		a.Usage, err = f.Usage(ctx, q.Ino)
 		return err
 	},
+	"quota": func(ctx context.Context, f Files, q *question, a *response) (err error) {
+		a.Quota, a.Usage, err = f.Quota(ctx, q.Ino)
+		return err
+	},
 	"make": func(_ context.Context, f Files, q *question, a *response) (err error) {
 		a.Attr, err = f.Make(q.Ino, q.Name, q.Make)
 		return err

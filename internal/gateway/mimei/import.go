@@ -400,7 +400,7 @@ func (m *importer) beginMac(ctx context.Context, i *item) error {
 		return err
 	}
 	f := &incoming{item: *i, t: tree{v.Files}}
-	a, err := v.Files.Temp(rootIno, files.Make{Mode: unix.S_IFREG | 0o600})
+	a, err := v.Files.Temp(rootIno, files.Make{Mode: unix.S_IFREG | 0o600, UID: m.x.number()})
 	if err != nil {
 		v.Leave()
 		return err

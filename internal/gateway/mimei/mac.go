@@ -24,7 +24,8 @@ import (
 // directory named by the first two characters of that, so the same contents are
 // there once. Behind the contents are the SHA-256 of each MiB of them; the macid is
 // the digest of these and the size. So any part can be read and verified alone, and
-// the list of sums is verified by the name.
+// the list of sums is verified by the name. A file's owner is the CRC-32 of the uid
+// of who brought it first.
 //
 //	contents | sum of MiB 0 | sum of MiB 1 | …
 //	macid = digest(SHA-256("atoll mac 1\n" | size, 8 bytes, big-endian | sums))
@@ -192,11 +193,14 @@ func (c calls) MFOpenTempFile(ctx context.Context, sid string) (string, error) {
 func (s *Service) temporary(ctx context.Context, x *session) (string, error) {
 	h := &handle{session: x, file: &file{write: true}, seat: newSeat(s.openFiles)}
 	v, err := h.seat.take(ctx)
+	if err == nil {
+		h.file.room, err = s.room(ctx, x, tree{v.Files})
+	}
 	if err != nil {
 		h.seat.leave()
 		return "", err
 	}
-	a, err := v.Files.Temp(rootIno, files.Make{Mode: unix.S_IFREG | 0o600})
+	a, err := v.Files.Temp(rootIno, files.Make{Mode: unix.S_IFREG | 0o600, UID: x.number()})
 	if err == nil {
 		h.file.visit, h.file.ino = v, a.Ino
 		return s.keepFile(ctx, h, nil)
@@ -263,6 +267,13 @@ func (c calls) MFTemp2MacFile(ctx context.Context, fsid, mid string) (string, er
 
 // keepMac makes a Mac file of a nameless one of a session, and has refer note who needs it.
 func (s *Service) keepMac(ctx context.Context, x *session, t tree, ino uint64, m *macFile, refer func(*db.Tx) error) error {
+	room, err := s.room(ctx, x, t)
+	if err == nil {
+		err = fits(m.size, room)
+	}
+	if err != nil {
+		return err
+	}
 	if err := s.keeping.Acquire(ctx, 1); err != nil {
 		return fmt.Errorf("wait for the cleaning of files: %w", atoll.ErrTimeout)
 	}

@@ -62,6 +62,7 @@ type Service struct {
 		sessions map[string]*session
 		handles  map[string]*handle
 		records  map[string]*record // by mid; never changed in place
+		spent    map[string]int64   // by uid: bytes written to temporary files that have a bound
 		seed     []byte             // of the keys of users
 	}
 }
@@ -82,6 +83,7 @@ func Open(o Options) *Service {
 	s.mu.sessions = map[string]*session{}
 	s.mu.handles = map[string]*handle{}
 	s.mu.records = map[string]*record{}
+	s.mu.spent = map[string]int64{}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.wg.Go(func() { s.tidy(ctx) })
