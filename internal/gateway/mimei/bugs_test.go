@@ -441,8 +441,9 @@ var bugs = map[string]func(l *lab) (still func()){
 		mid, _ := l.db()
 		l.is("1", "MMBackup", l.sid, mid, "")
 		return func() {
+			servers := max(1, len(l.do("GetVar", "", "nodes").([]any)))
 			for _, got := range []any{l.do("MiMeiFindProvs", l.sid, "", mid, 5), l.do("MiMeiPublish", l.sid, "", mid)} {
-				if all := got.([]any); len(all) != 1 || all[0].(map[string]any)["ver"] != "1" {
+				if all := got.([]any); len(all) != servers || all[0].(map[string]any)["ver"] != "1" {
 					l.t.Errorf("providers: %v", got)
 				}
 			}
@@ -484,9 +485,16 @@ var bugs = map[string]func(l *lab) (still func()){
 }
 
 // Bugs that another system had are not here, and do not come with a crash: the server is
-// killed, and the next takes all media over.
+// killed and started again.
 func TestBugsOfOthers(t *testing.T) {
-	p, there := startApart(t), start(t)
+	t.Parallel() // most of it is waiting for leases
+	p := startApart(t)
+	lookForBugs(t, p, p.crash)
+}
+
+// lookForBugs looks for all at a server, and again at the one that p is after end.
+func lookForBugs(t *testing.T, p *place, end func()) {
+	there := start(t)
 	_, uid := p.user("anna")
 	tsid, _ := there.user("anna")
 	p.do("GrantService", p.root(), uid, "sync", map[string]string{"allow": "true"})
@@ -505,12 +513,13 @@ func TestBugsOfOthers(t *testing.T) {
 			still[name] = check
 		})
 	}
-	p.crash()
+	told := commitUntil(p, login(), end)
+	told(login())
 	for name, check := range still {
 		t.Run(name+", after a crash", func(t *testing.T) {
 			l := labs[name]
 			l.t, l.there.t = t, t
-			l.addr, l.socket, l.sid = p.addr, p.socket, login()
+			l.addr, l.socket, l.typed, l.sid = p.addr, p.socket, p.typed, login()
 			check()
 		})
 	}

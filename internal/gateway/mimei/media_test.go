@@ -15,16 +15,38 @@ import (
 // refused fails unless a call ends with an error of this kind.
 func (p *place) refused(code mimei.Code, name string, args ...any) {
 	p.t.Helper()
-	if got, err := p.post(name, args...); !errors.Is(err, code) {
-		p.t.Errorf("%s%v: got %v, %v, want %v", name, args, got, err, code)
+	doors := p.doors(name)
+	if code == mimei.ErrTxTimeout || code == mimei.ErrConflict { // these are told once
+		doors = []door{p.post}
 	}
+	for _, call := range doors {
+		if got, err := call(name, args...); !errors.Is(err, code) {
+			p.t.Errorf("%s%v: got %v, %v, want %v", name, args, got, err, code)
+		}
+	}
+}
+
+// doors returns those by which a call is checked: both if it can be made twice.
+func (p *place) doors(name string) []door {
+	const more = "MMOpen MMList MMGetRight MMGetRef MMGetRefs MMSum MMDiff MFOpenMacFile"
+	reads := slices.ContainsFunc(slices.Concat(dbReads, fileReads), func(c []any) bool { return c[0] == name })
+	if reads && name != "MFReaddir" && name != "FSWatch" || slices.Contains(strings.Fields(more), name) {
+		return []door{p.http, p.typed}
+	}
+	return []door{p.post}
 }
 
 // is fails unless a call returns this.
 func (p *place) is(want any, name string, args ...any) {
 	p.t.Helper()
-	if got := p.do(name, args...); !reflect.DeepEqual(got, want) {
-		p.t.Errorf("%s%v: got %#v, want %#v", name, args, got, want)
+	for _, call := range p.doors(name) {
+		got, err := call(name, args...)
+		if err != nil {
+			p.t.Fatalf("%s%v: %v", name, args, err)
+		}
+		if !reflect.DeepEqual(got, want) {
+			p.t.Errorf("%s%v: got %#v, want %#v", name, args, got, want)
+		}
 	}
 }
 
