@@ -62,8 +62,8 @@ func (c *Client) MMRestore(sid, mid, ver string, opt ...string) error {
 }
 
 // MMDelVers deletes versions and returns how many there were; "cur" takes back
-// what has changed since the last. A released version is not deleted, nor are the
-// others then.
+// what has changed since the last. A released version is not deleted, nor one that
+// is referred to by its number unless "force=true" is among them, nor are the others then.
 func (c *Client) MMDelVers(sid, mid string, vers ...string) (int64, error) {
 	return ask[int64](c, "MMDelVers", flat(vers, sid, mid)...)
 }
@@ -122,7 +122,8 @@ func (c *Client) SetUserInfo(sid string, m map[string]any) error {
 // GrantService says what a user may ask of this cluster, or with uid "" everyone of whom
 // nothing else is said. Without terms that is forgotten. Services and their terms are
 //
-//	mimei  create: whether the user may make media ("true"); media: how many ("" any)
+//	mimei  create: whether the user may make media ("true"); media: how many ("" any);
+//	       bytes: how much its Mac files and temporary ones may have ("" any)
 //	sync   allow: whether the user may have media fetched from other clusters ("false")
 //
 // Only administrators may, who may do all of that themselves.

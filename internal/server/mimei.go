@@ -115,6 +115,22 @@ func (m mimeiBackend) Remove(ctx context.Context, name string) error {
 	return err
 }
 
+// NameOf implements mimei.Backend.
+func (m mimeiBackend) NameOf(ctx context.Context, id string) (string, error) {
+	parsed, err := atoll.ParseMediumID(id)
+	if err != nil {
+		return "", fmt.Errorf("medium %q: %w", id, atoll.ErrNotExist)
+	}
+	rec, err := m.b.s.cat.Medium(ctx, parsed)
+	switch {
+	case err != nil || rec.State == catalog.MediumTrashed:
+		return "", err
+	case rec.State != catalog.MediumLive:
+		return "", fmt.Errorf("medium %s is deleted: %w", id, atoll.ErrNotExist)
+	}
+	return rec.Name, nil
+}
+
 // Visit implements mimei.Backend.
 func (m mimeiBackend) Visit(ctx context.Context, kind mimei.Kind, name string, number uint64) (*mimei.Visit, error) {
 	stay, err := m.stay(ctx, catalog.MediumKind(kind), name, number)

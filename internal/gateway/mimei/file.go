@@ -27,6 +27,8 @@ type file struct {
 	append bool
 	mac    *macFile // not nil: it never changes
 	pieces pieces   // of a temporary one
+	room   *int64   // of a temporary one: what its user had left when it was made; nil if any
+	spent  int64    // of that; guarded by Service.mu
 	// still is shared by the calls that write, and kept by the one that makes a Mac file
 	// of it. Nobody waits for it.
 	still sync.RWMutex
@@ -386,6 +388,9 @@ func (c calls) MFSetData(ctx context.Context, fsid string, data []byte, start in
 			return 0, err
 		}
 	}
+	if err := c.s.spend(h, len(data)); err != nil {
+		return 0, err
+	}
 	if err := h.untype(t, ino); err != nil {
 		return 0, err
 	}
@@ -593,9 +598,6 @@ func (c calls) MFReaddir(ctx context.Context, fsid string, count ...int) ([]*mim
 	}
 	out := f.list[:n:n]
 	f.list = f.list[n:]
-	if len(count) == 0 || count[0] <= 0 {
-		f.begun = false // the next call begins again
-	}
 	return out, nil
 }
 
@@ -670,11 +672,23 @@ func (c calls) MFSetObject(ctx context.Context, fsid string, obj any) error {
 			return err
 		}
 	}
-	fresh, err := t.Temp(rootIno, files.Make{Mode: unix.S_IFREG | 0o644})
+	if err := c.s.spend(h, len(text)); err != nil {
+		return err
+	}
+	old, err := t.Attr(ino)
 	if err != nil {
 		return err
 	}
-	err = t.Write(ctx, fresh.Ino, text, 0, false)
+	if old.IsDir() {
+		return files.ErrIsDir
+	}
+	fresh, err := t.Temp(rootIno, files.Make{Mode: unix.S_IFREG | old.Mode&0o777, UID: old.UID, GID: old.GID})
+	if err != nil {
+		return err
+	}
+	if err = t.copyAttrs(t, ino, fresh.Ino, attrType); err == nil {
+		err = t.Write(ctx, fresh.Ino, text, 0, false)
+	}
 	if err == nil && kind != "" {
 		err = t.SetXattr(fresh.Ino, attrType, []byte(kind), 0)
 	}

@@ -52,6 +52,8 @@ type Service struct {
 
 	// keeping is taken by those who make references, and wholly by who deletes files.
 	keeping *semaphore.Weighted
+	// dropping is taken by those who delete versions, and wholly by who refers to one.
+	dropping *semaphore.Weighted
 
 	calls  sync.WaitGroup // those under way
 	quit   chan struct{}
@@ -67,6 +69,7 @@ type Service struct {
 		handles  map[string]*handle
 		ofGuests map[string]*handle // those of them that may have to make room
 		records  map[string]*record // by mid; never changed in place
+		spent    map[string]int64   // by uid: bytes written to temporary files that have a bound
 		seed     []byte             // of the keys of users
 	}
 }
@@ -74,6 +77,7 @@ type Service struct {
 // Open starts a service. It makes nothing in the cluster before somebody calls.
 func Open(o Options) *Service {
 	s := &Service{backend: o.Backend, idle: o.Idle, log: o.Log, quit: make(chan struct{}), keeping: semaphore.NewWeighted(allKeepers)}
+	s.dropping = semaphore.NewWeighted(allKeepers)
 	if s.idle == 0 {
 		s.idle = time.Hour
 	}
@@ -89,6 +93,7 @@ func Open(o Options) *Service {
 	s.mu.handles = map[string]*handle{}
 	s.mu.ofGuests = map[string]*handle{}
 	s.mu.records = map[string]*record{}
+	s.mu.spent = map[string]int64{}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.wg.Go(func() { s.tidy(ctx) })
@@ -152,7 +157,7 @@ func (s *Service) tidy(ctx context.Context) {
 			if !s.Home() {
 				continue // another server has the files
 			}
-			if _, err := s.clean(ctx, time.Now().Add(-macGrace)); err != nil && ctx.Err() == nil {
+			if _, err := s.clean(ctx, macGrace); err != nil && ctx.Err() == nil {
 				s.log.Warn("unused files not deleted; trying again in an hour", "err", err)
 			}
 		}
