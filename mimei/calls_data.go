@@ -20,7 +20,8 @@ func (c *Client) Commit(dbsid string, id ...string) error {
 
 // TxStatus reports whether a transaction was committed that Commit was given this id for.
 // If it was not it never will be: do it again under another id. So nobody needs to
-// guess when an answer was lost. Ids are remembered for a week.
+// guess when an answer was lost. Ids are remembered for a week; that takes room,
+// and the right to write.
 func (c *Client) TxStatus(dbsid, id string) (bool, error) {
 	return ask[bool](c, "TxStatus", dbsid, id)
 }
@@ -367,7 +368,7 @@ func (c *Client) Zadd(mmsid, key string, args ...ScorePair) (int64, error) {
 }
 
 // Zaddwithseq gives members the number of this change as their score, and returns
-// it.
+// it. In a transaction they get that of Commit in the end, which nobody knows yet.
 func (c *Client) Zaddwithseq(mmsid, key string, members ...string) (int64, error) {
 	return ask[int64](c, "Zaddwithseq", flat(members, mmsid, key)...)
 }

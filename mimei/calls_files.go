@@ -131,9 +131,10 @@ func (c *Client) FSSetMime(sid, mmfsid, path, mimeType string) error {
 
 // FSCopy copies a file or directory to dst in the file system of fsid. src is a path
 // there, in version srcVer if that is not empty, "mm://mid[:ver]/path" or a macid. A
-// file at dst is replaced at one moment, a directory is not.
+// file at dst is replaced at one moment, a directory is not. With a mid for fsid there
+// is no session, and the rights are a guest's.
 func (c *Client) FSCopy(fsid, dst, src, srcVer string) error {
-	return tell(c, "FSCopy", fsid, dst, src, srcVer)
+	return tell(c.slow(), "FSCopy", fsid, dst, src, srcVer)
 }
 
 // MFOpenTempFile makes an empty file of the session's own. It is gone with its
@@ -158,7 +159,7 @@ func (c *Client) MFTemp2Ipfs(fsid, mid string) (string, error) {
 // MFSetCid makes the contents of a medium that is a file those of a Mac file or CID, and a
 // version of that, whose number it returns.
 func (c *Client) MFSetCid(sid, mid, cid string) (string, error) {
-	return ask[string](c, "MFSetCid", sid, mid, cid)
+	return ask[string](c.slow(), "MFSetCid", sid, mid, cid)
 }
 
 // MFOpenMacFile opens a Mac file that a medium refers to in cur or a version; with
@@ -173,8 +174,9 @@ func (c *Client) MFIsExist(fsid, fileid string) (bool, error) {
 	return ask[bool](c, "MFIsExist", fsid, fileid)
 }
 
-// MMClean deletes the Mac files that nothing refers to and that are older than some
-// hours, and returns how many there were. The server does so each hour with a day.
+// MMClean deletes the Mac files that a cleaning found some hours ago with nothing referring
+// to them, unless they were wanted since, and returns how many there were. With 0 hours that
+// are all that nothing refers to. The server does so each hour with a day.
 func (c *Client) MMClean(sid string, hours int) (int, error) {
 	return ask[int](c, "MMClean", sid, hours)
 }

@@ -34,7 +34,7 @@ func (s *Server) serveMiMei(b *backend) []api.Mount {
 		door := mimeiDoor{b: b, service: service, tcp: service.Handler(false), unix: service.Handler(true)}
 		own := door
 		own.local = true
-		out = append(out, api.Mount{Path: path, TCP: &door, Unix: &own, Pages: true})
+		out = append(out, api.Mount{Path: path, TCP: &door, Unix: &own, Pages: true, Origins: s.cfg.Origins, Shown: mimei.Shown(path)})
 	}
 	return out
 }
@@ -52,14 +52,31 @@ func (s *Server) hostMiMei(service *mimei.Service) {
 
 // Login implements mimei.Backend.
 func (m mimeiBackend) Login(ctx context.Context, name, password string) (mimei.User, error) {
-	who, err := m.b.Login(ctx, name, password)
-	return mimei.User{Name: who.Name, Admin: who.Root}, err
+	u, missing := m.User(ctx, name) // first, so that its mark is no newer than the password
+	if _, err := m.b.Login(ctx, name, password); err != nil {
+		return mimei.User{}, err
+	}
+	return u, missing
 }
 
 // User implements mimei.Backend.
 func (m mimeiBackend) User(ctx context.Context, name string) (mimei.User, error) {
 	u, err := m.b.s.cat.User(ctx, name)
-	return mimei.User{Name: u.Name, Admin: u.Admin || u.Name == catalog.Root}, err
+	return mimeiUser(u), err
+}
+
+// Users implements mimei.Backend.
+func (m mimeiBackend) Users(ctx context.Context) (map[string]mimei.User, error) {
+	all, err := m.b.s.cat.Users(ctx)
+	out := make(map[string]mimei.User, len(all))
+	for _, u := range all {
+		out[u.Name] = mimeiUser(u)
+	}
+	return out, err
+}
+
+func mimeiUser(u catalog.User) mimei.User {
+	return mimei.User{Name: u.Name, Admin: u.Admin || u.Name == catalog.Root, Mark: fmt.Sprint(u.Created.UnixNano(), " ", u.Hash)}
 }
 
 // Register implements mimei.Backend.
@@ -89,13 +106,29 @@ func (m mimeiBackend) Find(ctx context.Context, name string) (mimei.Medium, erro
 	if err == nil && rec.Kind == catalog.KindVolume {
 		err = fmt.Errorf("%q is a volume: %w", name, atoll.ErrNotExist)
 	}
-	return mimei.Medium{Name: rec.Name, Owner: rec.Owner, Kind: mimei.Kind(rec.Kind), Split: rec.Props[propKeyspace] == "split"}, err
+	return mimei.Medium{ID: rec.ID.String(), Name: rec.Name, Owner: rec.Owner, Kind: mimei.Kind(rec.Kind), Split: rec.Props[propKeyspace] == "split"}, err
 }
 
 // Remove implements mimei.Backend.
 func (m mimeiBackend) Remove(ctx context.Context, name string) error {
 	_, err := m.b.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: name})
 	return err
+}
+
+// NameOf implements mimei.Backend.
+func (m mimeiBackend) NameOf(ctx context.Context, id string) (string, error) {
+	parsed, err := atoll.ParseMediumID(id)
+	if err != nil {
+		return "", fmt.Errorf("medium %q: %w", id, atoll.ErrNotExist)
+	}
+	rec, err := m.b.s.cat.Medium(ctx, parsed)
+	switch {
+	case err != nil || rec.State == catalog.MediumTrashed:
+		return "", err
+	case rec.State != catalog.MediumLive:
+		return "", fmt.Errorf("medium %s is deleted: %w", id, atoll.ErrNotExist)
+	}
+	return rec.Name, nil
 }
 
 // Visit implements mimei.Backend.

@@ -16,6 +16,8 @@ type Backend interface {
 	Login(ctx context.Context, name, password string) (User, error)
 	// User finds a user by name; ErrNotExist.
 	User(ctx context.Context, name string) (User, error)
+	// Users returns all, by name.
+	Users(ctx context.Context) (map[string]User, error)
 	// Register makes a user; ErrExist.
 	Register(ctx context.Context, name, password string) error
 
@@ -25,6 +27,9 @@ type Backend interface {
 	Find(ctx context.Context, name string) (Medium, error)
 	// Remove moves a medium to the trash.
 	Remove(ctx context.Context, name string) error
+	// NameOf returns the name of the medium with an id, "" while it is in the trash;
+	// ErrNotExist when it is gone for good.
+	NameOf(ctx context.Context, id string) (string, error)
 	// Visit opens a medium, or with number a version of it to read. It fails with
 	// *Elsewhere when another server has the medium open.
 	Visit(ctx context.Context, kind Kind, name string, number uint64) (*Visit, error)
@@ -57,11 +62,14 @@ const (
 type User struct {
 	Name  string
 	Admin bool
+	// Mark is a secret that changes with the password, and when another gets the name.
+	Mark string
 }
 
 // Medium is a medium that is there, or is to be made.
 type Medium struct {
 	Name, Owner, Description string
+	ID                       string // of one that is there; never used twice
 	Kind                     Kind
 	Split                    bool // a database whose types have keys of their own
 }
@@ -108,6 +116,7 @@ type Files interface {
 	ReadDir(ino, cookie uint64, fn func(*fs.Entry) bool) error
 	ReadDirAttr(ino, cookie uint64, fn func(*fs.Entry, *fs.Attr) bool) error
 	Usage(ctx context.Context, dir uint64) (fs.Usage, error)
+	Quota(ctx context.Context, id uint64) (fs.Quota, fs.Usage, error)
 
 	Make(parent uint64, name string, m fs.Make) (fs.Attr, error)
 	Temp(parent uint64, m fs.Make) (fs.Attr, error)
@@ -117,12 +126,14 @@ type Files interface {
 	Rmdir(parent uint64, name string) error
 	SetAttr(ctx context.Context, ino uint64, s fs.Set) (fs.Attr, error)
 	GetXattr(ino uint64, name string) ([]byte, error)
+	ListXattr(ino uint64) ([]string, error)
 	SetXattr(ino uint64, name string, value []byte, flags uint32) error
 	RemoveXattr(ino uint64, name string) error
 
 	Read(ctx context.Context, ino uint64, p []byte, off int64) (int, error)
 	Write(ctx context.Context, ino uint64, p []byte, off int64, kill bool) error
 	Copy(ctx context.Context, from uint64, off int64, to uint64, dst, n int64) (int64, error)
+	Seek(ino uint64, off int64, hole bool) (int64, error)
 	Fsync(ctx context.Context, ino uint64) error
 
 	Hold(ino uint64)

@@ -92,6 +92,8 @@ type response struct {
 	Attrs   []fs.Attr
 	Entries []fs.Entry
 	Usage   fs.Usage
+	Quota   fs.Quota
+	Names   []string
 	Data    []byte
 	Len     int64
 	Changes []mimei.Change
@@ -369,6 +371,12 @@ func (f *far) Usage(ctx context.Context, dir uint64) (fs.Usage, error) {
 	return a.Usage, err
 }
 
+// Quota implements Files.
+func (f *far) Quota(ctx context.Context, id uint64) (fs.Quota, fs.Usage, error) {
+	a, err := f.do(ctx, question{Op: "quota", Ino: id})
+	return a.Quota, a.Usage, err
+}
+
 // Make implements Files.
 func (f *far) Make(parent uint64, name string, m fs.Make) (fs.Attr, error) {
 	return f.attr(question{Op: "make", Ino: parent, Name: name, Make: m})
@@ -411,6 +419,12 @@ func (f *far) GetXattr(ino uint64, name string) ([]byte, error) {
 	return a.Data, err
 }
 
+// ListXattr implements Files.
+func (f *far) ListXattr(ino uint64) ([]string, error) {
+	a, err := f.now(question{Op: "listxattr", Ino: ino})
+	return a.Names, err
+}
+
 // SetXattr implements Files.
 func (f *far) SetXattr(ino uint64, name string, value []byte, flags uint32) error {
 	return f.tell(question{Op: "setxattr", Ino: ino, Name: name, Data: value, Flags: flags})
@@ -451,6 +465,16 @@ func (f *far) Write(ctx context.Context, ino uint64, p []byte, off int64, kill b
 // Copy implements Files.
 func (f *far) Copy(ctx context.Context, from uint64, off int64, to uint64, dst, n int64) (int64, error) {
 	a, err := f.do(ctx, question{Op: "copy", Ino: from, Off: off, To: to, Dst: dst, Len: n})
+	return a.Len, err
+}
+
+// Seek implements Files.
+func (f *far) Seek(ino uint64, off int64, hole bool) (int64, error) {
+	q := question{Op: "seek", Ino: ino, Off: off}
+	if hole {
+		q.Flags = 1
+	}
+	a, err := f.now(q)
 	return a.Len, err
 }
 

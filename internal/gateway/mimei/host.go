@@ -120,6 +120,7 @@ func (h *host) take(ctx context.Context, q question) {
 	h.mu.running[q.ID] = cancel
 	h.mu.Unlock()
 	h.wg.Go(func() {
+		defer h.s.survive(h.nc)
 		a := &response{}
 		err := h.do(ctx, &q, a)
 		a.ID, a.Error = q.ID, failureOf(err)
@@ -250,6 +251,10 @@ var deeds = map[string]func(context.Context, Files, *question, *response) error{
 		a.Usage, err = f.Usage(ctx, q.Ino)
 		return err
 	},
+	"quota": func(ctx context.Context, f Files, q *question, a *response) (err error) {
+		a.Quota, a.Usage, err = f.Quota(ctx, q.Ino)
+		return err
+	},
 	"make": func(_ context.Context, f Files, q *question, a *response) (err error) {
 		a.Attr, err = f.Make(q.Ino, q.Name, q.Make)
 		return err
@@ -275,6 +280,10 @@ var deeds = map[string]func(context.Context, Files, *question, *response) error{
 		a.Data, err = f.GetXattr(q.Ino, q.Name)
 		return err
 	},
+	"listxattr": func(_ context.Context, f Files, q *question, a *response) (err error) {
+		a.Names, err = f.ListXattr(q.Ino)
+		return err
+	},
 	"setxattr": func(_ context.Context, f Files, q *question, _ *response) error {
 		return f.SetXattr(q.Ino, q.Name, q.Data, q.Flags)
 	},
@@ -290,6 +299,10 @@ var deeds = map[string]func(context.Context, Files, *question, *response) error{
 	},
 	"copy": func(ctx context.Context, f Files, q *question, a *response) (err error) {
 		a.Len, err = f.Copy(ctx, q.Ino, q.Off, q.To, q.Dst, q.Len)
+		return err
+	},
+	"seek": func(_ context.Context, f Files, q *question, a *response) (err error) {
+		a.Len, err = f.Seek(q.Ino, q.Off, q.Flags != 0)
 		return err
 	},
 	"fsync": func(ctx context.Context, f Files, q *question, _ *response) error { return f.Fsync(ctx, q.Ino) },

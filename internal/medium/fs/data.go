@@ -470,6 +470,9 @@ const roomEvery = 100 * time.Millisecond
 // wait blocks a writer while too much is in memory; ErrNoSpace if it stays there for
 // want of room.
 func (d *dirtyList) wait(ctx context.Context, p *purse) error {
+	if d.ripe() {
+		d.wake()
+	}
 	for d.bytes.Load() > d.bytes.most() {
 		if p.refused() {
 			return ErrNoSpace

@@ -19,6 +19,8 @@ const (
 	// jobBytes and jobInodes bound what one of them writes at once.
 	jobBytes  = 16 << 20
 	jobInodes = 256
+	// ripeBytes are enough to keep the disks busy while more is coming.
+	ripeBytes = 8 << 20
 	// parallelWrites is how many writes of a job are on their way at once.
 	parallelWrites = 16
 	// smallWrite is up to what size pieces are written together, at most
@@ -69,6 +71,10 @@ func (d *dirtyList) wake() {
 	}
 }
 
+// ripe reports whether so much of what may be in memory is there that it is to be written
+// whatever its age.
+func (d *dirtyList) ripe() bool { return d.bytes.Load() > min(d.bytes.most()/4, ripeBytes) }
+
 // eased tells writers that wait that there may be room.
 func (d *dirtyList) eased() {
 	d.mu.Lock()
@@ -108,7 +114,7 @@ func (f *FS) writer() {
 		case <-f.dirty.kick:
 		}
 		for f.ctx.Err() == nil {
-			all := f.dirty.bytes.Load() > f.dirty.bytes.most()/4
+			all := f.dirty.ripe()
 			list := f.dirty.take(time.Now().Add(-f.opts.WriteDelay), all)
 			if len(list) == 0 {
 				break
