@@ -7,7 +7,7 @@ func (tx *Tx) HSet(key, field []byte, v Value) (bool, error) {
 }
 
 func (tx *Tx) hset(key, field []byte, v Value, event string) (bool, error) {
-	r, err := tx.get(Hash, key)
+	r, err := tx.getFor(Hash, key, field)
 	if err != nil {
 		return false, err
 	}
@@ -24,7 +24,7 @@ func (tx *Tx) hset(key, field []byte, v Value, event string) (bool, error) {
 
 // HGet returns the value of a field; nil if there is none.
 func (tx *Tx) HGet(key, field []byte) (Value, error) {
-	r, err := tx.get(Hash, key)
+	r, err := tx.getFor(Hash, key, field)
 	if err != nil || r.row.kind == None {
 		return nil, err
 	}
@@ -33,7 +33,7 @@ func (tx *Tx) HGet(key, field []byte) (Value, error) {
 
 // HLook is HGet for those who use the value at once: it is valid until the next call.
 func (tx *Tx) HLook(key, field []byte) (Value, error) {
-	r, err := tx.get(Hash, key)
+	r, err := tx.getFor(Hash, key, field)
 	if err != nil || r.row.kind == None {
 		return nil, err
 	}
@@ -45,7 +45,7 @@ func (tx *Tx) HDel(key, field []byte) (bool, error) { return tx.remove(Hash, key
 
 // remove removes an element of a hash or a set.
 func (tx *Tx) remove(kind Kind, key, name []byte, class byte, event string) (bool, error) {
-	r, err := tx.get(kind, key)
+	r, err := tx.getFor(kind, key, name)
 	if err != nil || r.row.kind == None {
 		return false, err
 	}

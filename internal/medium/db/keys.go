@@ -13,10 +13,17 @@ import (
 // kind: the argument kind chooses one; None means whatever there is, in the order
 // of the kinds. In a unified one it is a condition, and None means any.
 
+// findKey is find for those who ask about a key as a whole.
+func (tx *Tx) findKey(space byte, name []byte) *rec {
+	r := tx.find(space, name)
+	r.row.whole = true
+	return r
+}
+
 // rows returns the recs of what a name holds.
 func (tx *Tx) rows(kind Kind, name []byte) []*rec {
 	if !tx.db.split {
-		if r := tx.find(0, name); r.row.kind != None && (kind == None || kind == r.row.kind) {
+		if r := tx.findKey(0, name); r.row.kind != None && (kind == None || kind == r.row.kind) {
 			return []*rec{r}
 		}
 		return nil
@@ -26,7 +33,7 @@ func (tx *Tx) rows(kind Kind, name []byte) []*rec {
 		if kind != None && kind != k {
 			continue
 		}
-		if r := tx.find(byte(k), name); r.row.kind != None {
+		if r := tx.findKey(byte(k), name); r.row.kind != None {
 			list = append(list, r)
 		}
 	}
@@ -36,14 +43,14 @@ func (tx *Tx) rows(kind Kind, name []byte) []*rec {
 // one returns the first of rows without allocating, or nil.
 func (tx *Tx) one(kind Kind, name []byte) *rec {
 	if !tx.db.split {
-		if r := tx.find(0, name); r.row.kind != None && (kind == None || kind == r.row.kind) {
+		if r := tx.findKey(0, name); r.row.kind != None && (kind == None || kind == r.row.kind) {
 			return r
 		}
 		return nil
 	}
 	for k := String; k < kinds; k++ {
 		if kind == None || kind == k {
-			if r := tx.find(byte(k), name); r.row.kind != None {
+			if r := tx.findKey(byte(k), name); r.row.kind != None {
 				return r
 			}
 		}
@@ -146,7 +153,6 @@ func (tx *Tx) Expires(kind Kind, name []byte) (at int64, ok bool) {
 	if r == nil {
 		return 0, false
 	}
-	r.row.whole = true
 	return r.row.expire, true
 }
 
@@ -163,7 +169,6 @@ func (tx *Tx) Rename(kind Kind, from, to []byte) error {
 	for _, r := range list {
 		w := *r.row
 		d := tx.find(tx.space(w.kind), to)
-		d.row.whole, r.row.whole = true, true
 		tx.drop(d)
 		*d.row = row{kind: w.kind, expire: w.expire, val: w.val, id: w.id, count: w.count, head: w.head, stream: w.stream, indexed: d.row.indexed, whole: true}
 		tx.counters.keys[w.kind]++
@@ -197,6 +202,9 @@ func (tx *Tx) Names(kind Kind, low, high Bound, back bool, fn func(name []byte, 
 		}
 		if it.val[0]&expires != 0 {
 			if w, err := decodeRow(it.val); err != nil || w.expire <= tx.now {
+				if tx.txn != nil { // others may have prolonged its life in time
+					tx.txn.stale = true
+				}
 				continue
 			}
 		}

@@ -7,7 +7,7 @@ import (
 
 // SAdd adds a member to a set and reports whether it is new.
 func (tx *Tx) SAdd(key, member []byte) (bool, error) {
-	r, err := tx.get(Set, key)
+	r, err := tx.getFor(Set, key, member)
 	if err != nil {
 		return false, err
 	}
@@ -29,7 +29,7 @@ func (tx *Tx) SRem(key, member []byte) (bool, error) {
 
 // SHas reports whether a set has a member.
 func (tx *Tx) SHas(key, member []byte) (bool, error) {
-	r, err := tx.get(Set, key)
+	r, err := tx.getFor(Set, key, member)
 	if err != nil || r.row.kind == None {
 		return false, err
 	}

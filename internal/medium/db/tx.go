@@ -244,7 +244,7 @@ func (tx *Tx) findRow(space byte, name []byte, whole bool) *rec {
 			}
 			tx.size += len(val)
 		}
-		if tx.txn != nil {
+		if tx.txn != nil && !tx.txn.seen[r.key].undone {
 			tx.txn.seen[r.key] = seen{kind: r.row.kind, id: r.row.id}
 		}
 	}
@@ -269,8 +269,11 @@ func (tx *Tx) expired(r *rec) *rec {
 // another.
 func (tx *Tx) get(kind Kind, name []byte) (*rec, error) {
 	r := tx.find(tx.space(kind), name)
-	if r.row.kind != kind && r.row.kind != None {
-		return r, ErrType
+	if r.row.kind != kind {
+		r.row.whole = true
+		if r.row.kind != None {
+			return r, ErrType
+		}
 	}
 	return r, nil
 }
@@ -321,7 +324,7 @@ func (tx *Tx) drop(r *rec) {
 		}
 	}
 	tx.counters.keys[w.kind]--
-	*w = row{indexed: w.indexed, whole: w.whole}
+	*w = row{indexed: w.indexed, whole: true}
 	tx.shape()
 	tx.touch(r)
 }

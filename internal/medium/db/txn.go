@@ -24,15 +24,37 @@ type Txn struct {
 	tx      Tx
 	fns     []func(*Tx) error // what has changed something, in order
 	begun   uint64            // the database's sequence number at Begin
+	keys    [kinds]int64      // how many there were then
 	seen    map[string]seen   // the rows it has read, as they were
+	missed  map[missed]bool   // the elements it has asked for where there was no collection
 	made    map[uint64]string // the collections it has made: id to row
 	scanned bool              // it looked at what keys there are
+	stale   bool              // and has left out one that its snapshot has, as expired
 }
 
 // seen is what a transaction knows of a row from its snapshot.
 type seen struct {
-	kind Kind
-	id   uint64
+	kind   Kind
+	id     uint64
+	undone bool // changes of it were taken back, and with them the notes of what was read
+}
+
+// missed is an element of a collection that was not there.
+type missed struct {
+	row, name string
+	kind      Kind
+}
+
+// getFor is get for those who want one element and nothing else of a collection.
+func (tx *Tx) getFor(kind Kind, key, name []byte) (*rec, error) {
+	if tx.txn != nil {
+		if r := tx.find(tx.space(kind), key); r.row.kind == None {
+			tx.txn.missed[missed{r.key, string(name), kind}] = true
+			tx.size += len(name) + recCost
+			return r, nil
+		}
+	}
+	return tx.get(kind, key)
 }
 
 // provisional marks the ids of collections that exist in a transaction only.
@@ -46,7 +68,7 @@ func (db *DB) Begin(ctx context.Context, timeout time.Duration) (*Txn, error) {
 	if err := db.Err(); err != nil {
 		return nil, err
 	}
-	t := &Txn{db: db, seen: make(map[string]seen), made: make(map[uint64]string)}
+	t := &Txn{db: db, seen: make(map[string]seen), missed: make(map[missed]bool), made: make(map[uint64]string)}
 	tx := db.Enter()
 	if db.closed.Load() || db.Err() != nil {
 		tx.Leave()
@@ -57,7 +79,7 @@ func (db *DB) Begin(ctx context.Context, timeout time.Duration) (*Txn, error) {
 	}
 	t.snap = db.index.NewSnapshot()
 	t.tx = Tx{db: db, base: t.snap, txn: t, now: tx.now, recs: make(map[string]*rec), counters: tx.counters}
-	t.begun = tx.counters.seq
+	t.begun, t.keys = tx.counters.seq, tx.counters.keys
 	db.txns[t] = struct{}{}
 	mark := tx.Leave()
 	t.mu.Lock()
@@ -97,8 +119,12 @@ func (t *Txn) Run(fn func(*Tx) error) error {
 func (t *Txn) redo() {
 	for _, r := range t.tx.dirty {
 		delete(t.tx.recs, r.key)
+		if s, ok := t.seen[r.key]; ok {
+			s.undone = true
+			t.seen[r.key] = s
+		}
 	}
-	t.tx.dirty, t.tx.order = nil, nil
+	t.tx.dirty, t.tx.order, t.tx.counters.keys = nil, nil, t.keys
 	for _, fn := range t.fns {
 		fn(&t.tx)
 	}
@@ -166,7 +192,7 @@ func (t *Txn) end(why error) {
 		clear(t.db.changed)
 	}
 	t.over = why
-	t.fns, t.seen, t.made, t.tx.recs, t.tx.dirty = nil, nil, nil, nil, nil
+	t.fns, t.seen, t.missed, t.made, t.tx.recs, t.tx.dirty = nil, nil, nil, nil, nil, nil
 	if err := t.snap.Close(); err != nil {
 		t.db.fail(fmt.Errorf("close a snapshot: %w", err))
 	}
@@ -175,22 +201,28 @@ func (t *Txn) end(why error) {
 // conflict reports whether what the transaction has read or written was changed
 // since it began. The caller has the turn.
 func (t *Txn) conflict(tx *Tx) bool {
-	if t.scanned && t.db.shaped > t.begun {
-		return true
+	if t.scanned {
+		tx.sweepExpired()
+		if t.stale || t.db.shaped > t.begun {
+			return true
+		}
 	}
 	for key, s := range t.seen {
 		now := tx.find(key[1], []byte(key[2:])).row
 		mine := t.tx.recs[key]
+		// Whether a collection is left when elements were removed depends on all others.
+		whole := s.undone || mine == nil || mine.row.whole || t.scanned && mine.dirty
 		switch {
 		case now.kind != s.kind:
 			// Two may begin the same collection, if they put different things in it.
-			if s.kind != None || now.kind < Hash || mine == nil || mine.row.kind != now.kind || mine.row.whole {
+			// One that is older came by Rename, and nobody knows of its elements.
+			if s.kind != None || now.kind < Hash || whole || mine.row.kind != now.kind || now.id <= t.begun {
 				return true
 			}
 		case now.kind == None:
 		case now.kind != String && now.id != s.id:
 			return true
-		case now.kind <= List || mine == nil || mine.row.whole:
+		case now.kind <= List || whole:
 			if now.seq > t.begun {
 				return true
 			}
@@ -201,6 +233,15 @@ func (t *Txn) conflict(tx *Tx) bool {
 
 // elementsChanged looks for changes of single elements.
 func (t *Txn) elementsChanged(tx *Tx) bool {
+	for m := range t.missed {
+		now := tx.find(m.row[1], []byte(m.row[2:])).row
+		if now.kind == None || t.seen[m.row].kind != None { // it had removed the key itself
+			continue
+		}
+		if now.kind != m.kind || t.db.changed[string(collection(nil, prefixElement, now.id))+m.name] > t.begun {
+			return true
+		}
+	}
 	if len(t.db.changed) == 0 {
 		return false
 	}

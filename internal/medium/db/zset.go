@@ -32,7 +32,7 @@ const (
 
 // ZPut gives a member of a sorted set a score.
 func (tx *Tx) ZPut(key, member []byte, score Score, mode ZMode) (ZResult, error) {
-	r, err := tx.get(ZSet, key)
+	r, err := tx.getFor(ZSet, key, member)
 	if err != nil {
 		return ZResult{}, err
 	}
@@ -88,7 +88,7 @@ func scoreKey(b []byte, id uint64, score Score, member []byte) []byte {
 
 // ZScore returns a member's score and whether there is such a member.
 func (tx *Tx) ZScore(key, member []byte) (Score, bool, error) {
-	r, err := tx.get(ZSet, key)
+	r, err := tx.getFor(ZSet, key, member)
 	if err != nil || r.row.kind == None {
 		return 0, false, err
 	}
@@ -101,7 +101,7 @@ func (tx *Tx) ZScore(key, member []byte) (Score, bool, error) {
 
 // ZRem removes a member and reports whether there was one.
 func (tx *Tx) ZRem(key, member []byte) (bool, error) {
-	r, err := tx.get(ZSet, key)
+	r, err := tx.getFor(ZSet, key, member)
 	if err != nil || r.row.kind == None {
 		return false, err
 	}
