@@ -34,6 +34,7 @@ type DB struct {
 	txns map[*Txn]struct{}
 	// changed says when elements were last changed, while transactions are open.
 	changed map[string]uint64
+	noted   int               // its bytes, about
 	ranks   map[string]*ranks // by the beginning of the records' keys
 	blocks  int               // of all ranks, about
 	shaped  uint64            // the sequence number of the last creation or end of a key

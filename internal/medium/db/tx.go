@@ -182,7 +182,7 @@ func (tx *Tx) touch(r *rec) {
 		delete(tx.absent.of, maphash.String(tx.shelf.seed, r.key[2:]))
 	}
 	if tx.txn == nil && len(tx.db.txns) > 0 && r.key[0] == prefixElement {
-		tx.db.changed[r.key] = tx.seq()
+		tx.db.noteChange(r.key, tx.seq())
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -17,6 +19,8 @@ import (
 type Txn struct {
 	db    *DB
 	timer *time.Timer
+	// coarse says that changes of elements since it began were forgotten. It is of the turn.
+	coarse bool
 
 	mu      sync.Mutex
 	over    error // why it has ended; nil while it is open
@@ -60,6 +64,15 @@ func (tx *Tx) getFor(kind Kind, key, name []byte) (*rec, error) {
 // provisional marks the ids of collections that exist in a transaction only.
 const provisional = 1 << 62
 
+const (
+	// txnMost is how many bytes a transaction may have read and written, about.
+	txnMost = 256 << 20
+	// changedMost is how many bytes DB.changed may have, and changeCost what an entry has
+	// beside its key.
+	changedMost = 8 << 20
+	changeCost  = 48
+)
+
 // Begin starts a transaction that is rolled back if it is not committed in time.
 func (db *DB) Begin(ctx context.Context, timeout time.Duration) (*Txn, error) {
 	if db.version {
@@ -94,12 +107,16 @@ func (db *DB) Begin(ctx context.Context, timeout time.Duration) (*Txn, error) {
 
 // Run runs fn on the transaction's view. If fn returns no error it runs once more
 // at Commit, so it must do the same each time: it may set variables outside, but
-// not depend on what it has set. After an error nothing of it stays.
+// not depend on what it has set. After an error nothing of it stays. When the
+// transaction has grown too large, Run and Commit fail with atoll.ErrTooLarge.
 func (t *Txn) Run(fn func(*Tx) error) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.over != nil {
 		return t.over
+	}
+	if err := t.fits(); err != nil {
+		return err
 	}
 	t.tx.Unit()
 	t.tx.now = t.db.clock()
@@ -111,8 +128,17 @@ func (t *Txn) Run(fn func(*Tx) error) error {
 	}
 	if t.tx.wrote {
 		t.fns = append(t.fns, fn)
+		t.tx.size += recCost
 	}
 	return t.db.Err()
+}
+
+// fits fails if the transaction has more in memory than it may.
+func (t *Txn) fits() error {
+	if t.tx.size > txnMost {
+		return fmt.Errorf("transaction has read and written more than %d MB: %w", txnMost>>20, atoll.ErrTooLarge)
+	}
+	return nil
 }
 
 // redo brings the view back to what the functions that succeeded have made.
@@ -125,9 +151,11 @@ func (t *Txn) redo() {
 		}
 	}
 	t.tx.dirty, t.tx.order, t.tx.counters.keys = nil, nil, t.keys
+	size := t.tx.size
 	for _, fn := range t.fns {
 		fn(&t.tx)
 	}
+	t.tx.size = size
 }
 
 // Commit makes the changes, as one, and returns when they are durable on all
@@ -147,6 +175,9 @@ func (t *Txn) Commit(ctx context.Context) error {
 	}
 	fns := t.fns
 	mark, err := t.db.inTurn(func(tx *Tx) error {
+		if err := t.fits(); err != nil {
+			return err
+		}
 		if t.conflict(tx) {
 			return fmt.Errorf("commit: %w", atoll.ErrConflict)
 		}
@@ -190,11 +221,34 @@ func (t *Txn) end(why error) {
 	delete(t.db.txns, t)
 	if len(t.db.txns) == 0 {
 		clear(t.db.changed)
+		t.db.noted = 0
 	}
 	t.over = why
 	t.fns, t.seen, t.missed, t.made, t.tx.recs, t.tx.dirty = nil, nil, nil, nil, nil, nil
 	if err := t.snap.Close(); err != nil {
 		t.db.fail(fmt.Errorf("close a snapshot: %w", err))
+	}
+}
+
+// noteChange notes for the open transactions that an element was changed. When there are too many
+// notes the older half goes, and who began before the last of these is judged by whole keys.
+func (db *DB) noteChange(key string, seq uint64) {
+	if db.changed[key] == 0 {
+		db.noted += len(key) + changeCost
+	}
+	db.changed[key] = seq
+	for db.noted > changedMost {
+		all := slices.Sorted(maps.Values(db.changed))
+		last := all[len(all)/2]
+		for key, seq := range db.changed {
+			if seq <= last {
+				delete(db.changed, key)
+				db.noted -= len(key) + changeCost
+			}
+		}
+		for t := range db.txns {
+			t.coarse = t.coarse || t.begun < last
+		}
 	}
 }
 
@@ -211,7 +265,7 @@ func (t *Txn) conflict(tx *Tx) bool {
 		now := tx.find(key[1], []byte(key[2:])).row
 		mine := t.tx.recs[key]
 		// Whether a collection is left when elements were removed depends on all others.
-		whole := s.undone || mine == nil || mine.row.whole || t.scanned && mine.dirty
+		whole := t.coarse || s.undone || mine == nil || mine.row.whole || t.scanned && mine.dirty
 		switch {
 		case now.kind != s.kind:
 			// Two may begin the same collection, if they put different things in it.
