@@ -272,7 +272,15 @@ func (c calls) DBSize(ctx context.Context, dbsid string) (n int64, err error) {
 
 // Flush removes all keys and returns how many there were.
 func (c calls) Flush(ctx context.Context, dbsid string) (n int64, err error) {
-	err = c.s.write(ctx, dbsid, func(d data) error { n = d.Clear(); return nil })
+	h, d, err := c.s.database(ctx, dbsid, true)
+	if err != nil {
+		return 0, err
+	}
+	tx := h.open()
+	if tx == nil {
+		return d.Clear(ctx)
+	}
+	err = h.inTx(tx, func(tx *db.Tx) (err error) { n, err = tx.Clear(); return err })
 	return n, err
 }
 

@@ -322,7 +322,7 @@ func (s *Service) clear(ctx context.Context, r *record) error {
 	}
 	defer v.Leave()
 	if v.DB != nil {
-		err = v.DB.Update(ctx, func(tx *db.Tx) error { tx.Clear(); return nil })
+		_, err = v.DB.Clear(ctx)
 	} else if v.Files == nil {
 		_, err = v.far.call(ctx, "Flush", nil)
 	} else if err = (tree{v.Files}).clear(ctx); err == nil && r.Type == mimei.File {

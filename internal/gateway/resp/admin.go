@@ -819,7 +819,10 @@ func (c *conn) flushdb(tx *db.Tx, a [][]byte) {
 		c.fail(msgSyntax)
 		return
 	}
-	tx.Clear()
+	if _, err := tx.Clear(); err != nil {
+		c.fail("ERR " + err.Error())
+		return
+	}
 	c.ok()
 }
 
@@ -833,8 +836,11 @@ func (c *conn) flushall(_ *db.Tx, a [][]byte) {
 	if c.multi != nil && c.multi.running {
 		for i := range databases {
 			if o := s.known(user, "db"+strconv.Itoa(i)); o != nil && o.DB != s.empty && o.Writer {
-				c.l.turn(o.DB).Clear()
 				c.uses(o.DB)
+				if _, err := c.l.turn(o.DB).Clear(); err != nil {
+					c.err(err)
+					return
+				}
 			}
 		}
 		c.ok()
@@ -855,7 +861,7 @@ func (c *conn) flushall(_ *db.Tx, a [][]byte) {
 				err = there.flush(ctx, guest{user, name, 2})
 			}
 			if err == nil && o.DB != nil && o.DB != s.empty && o.Writer {
-				err = o.DB.Update(ctx, func(tx *db.Tx) error { tx.Clear(); return nil })
+				_, err = o.DB.Clear(ctx)
 			}
 			if err != nil && failed == nil {
 				failed = err

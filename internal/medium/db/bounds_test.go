@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"testing"
 	"time"
 
@@ -100,4 +101,45 @@ func TestTransactionTooLarge(t *testing.T) {
 		}
 		return nil
 	}))
+}
+
+// allocations returns how many there were while fn ran.
+func allocations(fn func()) uint64 {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	fn()
+	runtime.ReadMemStats(&after)
+	return after.Mallocs - before.Mallocs
+}
+
+// A large database is cleared without a look at its keys; where that cannot be, it is refused.
+func TestClearLarge(t *testing.T) {
+	d, ctx := openBounded(t), t.Context()
+	d.must(d.Update(ctx, func(tx *Tx) error {
+		for i := range clearMost + 1 {
+			tx.Set(fmt.Append(nil, i), Raw(nil), false)
+		}
+		return nil
+	}))
+	empty := func(tx *Tx) error { _, err := tx.Clear(); return err }
+	txn := d.begin(setField("h", "f"))
+	for _, err := range []error{d.Update(ctx, empty), txn.Run(empty)} {
+		if !errors.Is(err, atoll.ErrTooLarge) {
+			t.Errorf("as a part of more: %v", err)
+		}
+	}
+	var n int64
+	var err error
+	if allocs := allocations(func() { n, err = d.Clear(ctx) }); n != clearMost+1 || err != nil || allocs > clearMost {
+		t.Errorf("%d keys cleared with %d allocations, %v", n, allocs, err)
+	}
+	d.must(d.View(ctx, func(tx *Tx) error {
+		if tx.Keys(None) != 0 || tx.Exists(None, []byte("7")) {
+			t.Errorf("%d keys are left", tx.Keys(None))
+		}
+		return nil
+	}))
+	if err := txn.Commit(ctx); !errors.Is(err, atoll.ErrConflict) {
+		t.Errorf("commit of who has counted the keys: %v", err)
+	}
 }

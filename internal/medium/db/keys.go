@@ -1,12 +1,15 @@
 package db
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // Commands on keys of any kind. In a split database a name may have a key of each
@@ -244,15 +247,31 @@ func (tx *Tx) RandomName(rng *rand.Rand) []byte {
 	return last
 }
 
-// Clear removes all keys and returns how many there were.
-func (tx *Tx) Clear() int64 {
+// Clear removes all keys, at the same cost for any number, and returns how many there were
+// when that is durable on all copies.
+func (db *DB) Clear(ctx context.Context) (n int64, err error) {
+	if db.version {
+		return 0, fmt.Errorf("clear a version: %w", atoll.ErrReadOnly)
+	}
+	err = db.run(ctx, func(tx *Tx) (err error) { n, err = tx.Clear(); return err })
+	return n, err
+}
+
+// Clear removes all keys and returns how many there were. Where it is not a unit by itself
+// (in Update, Whole, Together and transactions) they are all in memory until that ends, so
+// too many are atoll.ErrTooLarge and nothing is done.
+func (tx *Tx) Clear() (int64, error) {
 	n := tx.Keys(None)
+	alone := !tx.wrote && !tx.together && tx.txn == nil
+	if n > clearMost && !alone {
+		return 0, fmt.Errorf("remove %d keys in a transaction or script, where %d is the most; flush outside of it: %w", n, clearMost, atoll.ErrTooLarge)
+	}
 	if tx.txn == nil {
 		defer tx.db.missed()
 	}
-	if n > clearEach && !tx.wrote && !tx.together && tx.txn == nil {
+	if n > clearEach && alone {
 		tx.clearAll()
-		return n
+		return n, nil
 	}
 	var names [][]byte
 	collect := func(name []byte, kind Kind) bool {
@@ -263,13 +282,16 @@ func (tx *Tx) Clear() int64 {
 		tx.Names(k, Bound{}, Bound{}, false, collect)
 	}
 	for _, name := range names {
-		tx.drop(tx.find(name[0], name[1:]))
+		tx.drop(tx.findRow(name[0], name[1:], false))
 	}
-	return n
+	return n, nil
 }
 
-// clearEach is up to how many keys are removed one by one.
-const clearEach = 1000
+// Up to clearEach keys are removed one by one, and up to clearMost where there is no other way.
+const (
+	clearEach = 1000
+	clearMost = 100_000
+)
 
 // clearAll removes everything by ranges.
 func (tx *Tx) clearAll() {
