@@ -25,7 +25,7 @@ func (s *Server) serveRedis(context.Context, context.Context) error {
 	if err != nil {
 		return err
 	}
-	o := resp.Options{Open: s.openForRedis, Version: s.opts.Version, Log: s.log}
+	o := resp.Options{Open: s.openForRedis, Trusted: catalog.Root, Version: s.opts.Version, Log: s.log}
 	var conf *tls.Config
 	if l != nil && !loopback(s.cfg.Redis) {
 		conf, o.Login = s.home.identity.OpenTLS(), s.redisLogin
@@ -72,17 +72,17 @@ func (s *Server) listenRedis() (net.Listener, error) {
 // RedisAddr returns the TCP address for clients of Redis, empty for none.
 func (s *Server) RedisAddr() string { return s.redisAddr }
 
-// trusted is the name that clients have who need not log in, and who give a
-// password but no name: root.
+// trusted is the name of clients who give a password but no name, and of those that need not
+// log in at servers of an older release: root.
 const trusted = "default"
 
 // redisLogin checks a password of one of Atoll's users.
-func (s *Server) redisLogin(ctx context.Context, user, password string) (string, error) {
+func (s *Server) redisLogin(ctx context.Context, user, password string) (resp.User, error) {
 	if user == trusted {
 		user = catalog.Root
 	}
 	who, err := (&backend{s}).Login(ctx, user, password)
-	return who.Name, err
+	return resp.User{Name: who.Name, Admin: who.Root}, err
 }
 
 // openForRedis opens a database for a user. The numbered ones of root are db0 to

@@ -23,6 +23,7 @@ func serverCommands() []command {
 		{"reset", 1, anyone | now | listener, 0, 0, 0, (*conn).reset},
 		{"auth", -2, anyone, 0, 0, 0, (*conn).auth},
 		{"hello", -1, anyone, 0, 0, 0, (*conn).hello},
+		{"acl", -2, 0, 0, 0, 0, (*conn).acl},
 		{"select", 2, 0, 0, 0, 0, (*conn).selectDB},
 		{"client", -2, 0, 0, 0, 0, (*conn).client},
 		{"config", -2, admin, 0, 0, 0, (*conn).configure},
@@ -31,7 +32,7 @@ func serverCommands() []command {
 		{"time", 1, 0, 0, 0, 0, (*conn).time},
 		{"dbsize", 1, read, 0, 0, 0, (*conn).dbsize},
 		{"flushdb", -1, write, 0, 0, 0, (*conn).flushdb},
-		{"flushall", -1, admin, 0, 0, 0, (*conn).flushall},
+		{"flushall", -1, 0, 0, 0, 0, (*conn).flushall},
 		{"multi", 1, now, 0, 0, 0, (*conn).multiStart},
 		{"exec", 1, now, 0, 0, 0, (*conn).exec},
 		{"discard", 1, now, 0, 0, 0, (*conn).discard},
@@ -79,10 +80,38 @@ func (c *conn) reset(_ *db.Tx, _ [][]byte) {
 	c.multi, c.watched = nil, nil
 	c.unsubscribe()
 	c.proto, c.name, c.mute = 2, "", muting{}
-	c.user, c.known = "default", c.l.s.o.Login == nil
+	c.logout()
 	c.limits()
 	c.db, c.dbName = nil, "db0"
 	c.status("RESET")
+}
+
+// logout makes the client who it is without a password.
+func (c *conn) logout() {
+	c.user, c.known, c.admin = "default", false, false
+	if o := &c.l.s.o; o.Login == nil {
+		c.user, c.known, c.admin = o.Trusted, true, true
+	}
+}
+
+// mayAdmin reports whether the client may do what concerns all users, and answers if not.
+func (c *conn) mayAdmin(sub []byte) bool {
+	if !c.admin {
+		c.fail("NOPERM this user has no permissions to run the '" + c.last + "|" + string(bytes.ToLower(sub)) + "' command")
+	}
+	return c.admin
+}
+
+// acl answers ACL. Users and their rights are Atoll's.
+func (c *conn) acl(_ *db.Tx, a [][]byte) {
+	switch sub := a[1]; {
+	case is(sub, "whoami") && len(a) == 2:
+		c.text(c.user)
+	case is(sub, "help"):
+		c.help("ACL", "WHOAMI")
+	default:
+		c.fail("ERR of ACL only WHOAMI is supported by Atoll; 'atoll user' shows and changes users")
+	}
 }
 
 // limits sets what the client may send.
@@ -108,14 +137,17 @@ func (c *conn) login(user, password []byte, then func()) {
 	c.leaveFor(func() func() {
 		ctx, cancel := context.WithTimeout(context.Background(), syncLimit)
 		defer cancel()
-		name, err := s.o.Login(ctx, u, p)
+		who, err := s.o.Login(ctx, u, p)
 		return func() {
 			if err != nil {
 				c.fail("WRONGPASS invalid username-password pair or user is disabled.")
 				return
 			}
 			c.leaveFar()
-			c.user, c.known, c.db = name, true, nil
+			if c.user != who.Name {
+				c.unsubscribe()
+			}
+			c.user, c.admin, c.known, c.db = who.Name, who.Admin, true, nil
 			c.limits()
 			then()
 		}
@@ -363,10 +395,14 @@ func (c *conn) describeClient() string {
 		len(c.subs.channels), len(c.subs.patterns), len(c.subs.shards), queued, len(c.parser.rest), len(c.out), cap(c.out)+cap(c.parser.rest), last, c.user, c.proto)
 }
 
-func (l *loop) byID() []*conn {
-	all := make(map[*conn]struct{}, len(l.conns))
-	for _, o := range l.conns {
-		if !o.closed {
+// sees reports whether the client may see and end another's connection.
+func (c *conn) sees(o *conn) bool { return c.admin || o.known && o.user == c.user }
+
+// clients returns those that the client sees, the oldest first.
+func (c *conn) clients() []*conn {
+	all := make(map[*conn]struct{}, len(c.l.conns))
+	for _, o := range c.l.conns {
+		if !o.closed && c.sees(o) {
 			all[o] = struct{}{}
 		}
 	}
@@ -399,7 +435,7 @@ func (c *conn) clientList(a [][]byte) {
 		return
 	}
 	var b strings.Builder
-	for _, o := range c.l.byID() {
+	for _, o := range c.clients() {
 		if len(ids) == 0 || ids[o.id] {
 			b.WriteString(o.describeClient() + "\n")
 		}
@@ -418,7 +454,7 @@ func (c *conn) clientUnblock(a [][]byte) {
 		return
 	}
 	for _, o := range c.l.conns {
-		if o.id == id && o.wait != nil {
+		if o.id == id && o.wait != nil && c.sees(o) {
 			answer := o.wait.none
 			if failing {
 				answer = func() { o.fail("UNBLOCKED client unblocked via CLIENT UNBLOCK") }
@@ -469,7 +505,7 @@ func (c *conn) clientKill(a [][]byte) {
 		}
 	}
 	var n int64
-	for _, o := range c.l.byID() {
+	for _, o := range c.clients() {
 		if !match(o) || skip && o == c {
 			continue
 		}
@@ -533,6 +569,9 @@ func (c *conn) configure(_ *db.Tx, a [][]byte) {
 			c.text(found[name])
 		}
 	case is(sub, "set") && len(a) > 3 && len(a)%2 == 0:
+		if !c.mayAdmin(sub) {
+			return
+		}
 		for i := 2; i < len(a); i += 2 {
 			if _, ok := s.config[string(bytes.ToLower(a[i]))]; !ok {
 				c.fail("ERR Unknown option or number of arguments for CONFIG SET - '" + string(a[i]) + "'")
@@ -754,7 +793,7 @@ func (c *conn) info(_ *db.Tx, a [][]byte) {
 		{"clients", fmt.Sprintf("connected_clients:%d\r\nmaxclients:%d\r\nblocked_clients:%d\r\ntracking_clients:0\r\n", s.count.Load(), s.o.MaxClients, blocked)},
 		{"memory", fmt.Sprintf("used_memory:%d\r\nused_memory_human:%.2fM\r\nused_memory_rss:%d\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n", m.HeapAlloc, float64(m.HeapAlloc)/(1<<20), m.Sys)},
 		{"persistence", "loading:0\r\nasync_loading:0\r\nrdb_changes_since_last_save:" + strconv.FormatUint(s.changes(c.user), 10) + "\r\nrdb_bgsave_in_progress:0\r\nrdb_last_bgsave_status:ok\r\naof_enabled:1\r\naof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0\r\naof_last_write_status:ok\r\n"},
-		{"stats", fmt.Sprintf("total_connections_received:%d\r\ntotal_commands_processed:%d\r\npubsub_channels:%d\r\npubsub_patterns:%d\r\n", s.total.Load(), s.done, len(s.channels), len(s.patterns))},
+		{"stats", fmt.Sprintf("total_connections_received:%d\r\ntotal_commands_processed:%d\r\npubsub_channels:%d\r\npubsub_patterns:%d\r\n", s.total.Load(), s.done, len(s.hub(c.user).channels), len(s.hub(c.user).patterns))},
 		{"replication", "role:master\r\nconnected_slaves:0\r\nmaster_repl_offset:0\r\n"},
 		{"cluster", "cluster_enabled:0\r\n"},
 		{"keyspace", s.keyspaceInfo(c.user)},

@@ -22,7 +22,7 @@ const (
 	now                        // not queued in MULTI
 	notMulti                   // not allowed in MULTI
 	listener                   // allowed while subscribed
-	admin
+	admin                      // has subcommands for administrators only (mayAdmin)
 	blocking
 	awaits // changes by others, so the database has to be there
 )
@@ -142,7 +142,7 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	}
 	c.uses(d)
 	if c.l.s.events != "" {
-		c.l.listen(tx, d, c.dbName)
+		c.listen(tx, d)
 	}
 	cmd.run(c, tx, a)
 	if c.l.at != nil && c.l.blocked[c.l.at] != nil {
@@ -398,4 +398,4 @@ func number(s string) int {
 // unsupported lists what Redis has and we have not, to say so.
 const unsupported = " pfdebug pfselftest " +
 	"cluster asking readonly readwrite migrate restore-asking replicaof slaveof psync sync replconf role failover " +
-	"module swapdb monitor bgrewriteaof acl "
+	"module swapdb monitor bgrewriteaof "

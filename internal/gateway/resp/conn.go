@@ -51,6 +51,7 @@ type conn struct {
 	name    string
 	user    string
 	known   bool    // logged in, or there is no need to
+	admin   bool    // see User
 	db      *opened // nil until it is needed
 	dbName  string
 	far     *far               // the session at the server that has the database open, if that is another

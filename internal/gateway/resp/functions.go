@@ -49,6 +49,7 @@ func named(name string) bool {
 
 // libraries returns those of the database that c has selected.
 func (r *scripts) libraries(c *conn, tx *db.Tx) (*libraries, error) {
+	r.serve(c.user)
 	if l := r.libs[c.db.DB]; l != nil && l.vm == r.vm {
 		return l, nil
 	}

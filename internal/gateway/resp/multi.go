@@ -157,7 +157,7 @@ func (c *conn) exec(_ *db.Tx, a [][]byte) {
 			tx.Next()
 			c.uses(d)
 			if c.l.s.events != "" {
-				c.l.listen(tx, d, c.dbName)
+				c.listen(tx, d)
 			}
 		}
 		c.last = q.cmd.name
@@ -203,11 +203,14 @@ type wanted struct {
 // waiting is what the loop knows of a database to whose changes it listens.
 type waiting struct {
 	feed    *db.Feed
-	names   string // the number that keyspace events name
+	users   map[alias]struct{} // who get its keyspace events
 	clients map[string][]*conn
 	woken   bool
 	quit    chan struct{}
 }
+
+// alias is what a user has selected a database by.
+type alias struct{ user, name string }
 
 // block tries at once, and if there is nothing waits until one of the keys changes
 // or the time is over. a are the arguments, which are kept.
@@ -247,7 +250,7 @@ func (c *conn) blockFor(tx *db.Tx, a, keys [][]byte, wait time.Duration, at int,
 		}
 		c.call(c.l.s.find(a[0]), a)
 	}
-	on := c.l.listen(tx, c.db.DB, c.dbName)
+	on := c.listen(tx, c.db.DB)
 	for _, key := range keys {
 		w.keys = append(w.keys, string(key))
 		on.clients[string(key)] = append(on.clients[string(key)], c)
@@ -311,18 +314,15 @@ func (c *conn) unblock() {
 	}
 }
 
-// listen makes the loop hear of the changes of a database, in a turn of it.
-func (l *loop) listen(tx *db.Tx, d *db.DB, name string) *waiting {
+// listen makes the loop hear of the changes of the selected database, in a turn of it.
+func (c *conn) listen(tx *db.Tx, d *db.DB) *waiting {
+	l, as := c.l, alias{c.user, c.dbName}
 	on := l.blocked[d]
 	if on != nil {
+		on.users[as] = struct{}{}
 		return on
 	}
-	on = &waiting{feed: tx.Listen(), clients: make(map[string][]*conn), quit: make(chan struct{})}
-	if Numbered(name) {
-		on.names = name[2:]
-	} else {
-		on.names = name
-	}
+	on = &waiting{feed: tx.Listen(), users: map[alias]struct{}{as: {}}, clients: make(map[string][]*conn), quit: make(chan struct{})}
 	l.blocked[d] = on
 	l.wg.Go(func() {
 		for {
@@ -370,7 +370,9 @@ func (l *loop) serve(d *db.DB) {
 		if len(events) == 0 && !lost {
 			return
 		}
-		l.s.keyspace(on.names, events)
+		for as := range on.users {
+			l.s.keyspace(as, events)
+		}
 		if lost {
 			for key := range on.clients {
 				events = append(events, db.Event{Key: key})

@@ -22,6 +22,18 @@ func pubsubCommands() []command {
 	}
 }
 
+// hub is who hears which channels, of the clients of one user.
+type hub struct {
+	channels, patterns map[string]map[*conn]struct{}
+}
+
+func (s *Server) hub(user string) *hub {
+	if s.hubs[user] == nil {
+		s.hubs[user] = &hub{make(map[string]map[*conn]struct{}), make(map[string]map[*conn]struct{})}
+	}
+	return s.hubs[user]
+}
+
 // subscriptions are the channels that a client hears: by name, by pattern, and
 // those of shards, of which there is one.
 type subscriptions struct {
@@ -33,16 +45,17 @@ func (s *subscriptions) count() int { return len(s.channels) + len(s.patterns) +
 // shardChannel keeps the channels of shards apart from the others.
 const shardChannel = "\x00shard\x00"
 
-// kindOf returns the client's and the server's tables for a command.
+// kindOf returns the client's and the user's tables for a command.
 func (c *conn) kindOf(name string) (mine *map[string]struct{}, all map[string]map[*conn]struct{}, prefix string) {
+	h := c.l.s.hub(c.user)
 	switch strings.TrimPrefix(name, "un")[0] {
 	case 'p':
-		return &c.subs.patterns, c.l.s.patterns, ""
+		return &c.subs.patterns, h.patterns, ""
 	}
 	if strings.HasPrefix(name, "ss") || name == "sunsubscribe" {
-		return &c.subs.shards, c.l.s.channels, shardChannel
+		return &c.subs.shards, h.channels, shardChannel
 	}
-	return &c.subs.channels, c.l.s.channels, ""
+	return &c.subs.channels, h.channels, ""
 }
 
 func (c *conn) subscribe(_ *db.Tx, a [][]byte) {
@@ -105,31 +118,31 @@ func drop(all map[string]map[*conn]struct{}, key string, c *conn) {
 
 // unsubscribe ends all of a client's subscriptions without a word.
 func (c *conn) unsubscribe() {
-	s := c.l.s
+	h := c.l.s.hub(c.user)
 	for ch := range c.subs.channels {
-		drop(s.channels, ch, c)
+		drop(h.channels, ch, c)
 	}
 	for ch := range c.subs.shards {
-		drop(s.channels, shardChannel+ch, c)
+		drop(h.channels, shardChannel+ch, c)
 	}
 	for ch := range c.subs.patterns {
-		drop(s.patterns, ch, c)
+		drop(h.patterns, ch, c)
 	}
 	c.subs = subscriptions{}
 }
 
 func (c *conn) publish(_ *db.Tx, a [][]byte) {
 	if is(a[0], "spublish") {
-		c.int(c.l.s.send(shardChannel, "smessage", string(a[1]), a[2]))
+		c.int(c.l.s.hub(c.user).send(shardChannel, "smessage", string(a[1]), a[2]))
 		return
 	}
-	c.int(c.l.s.tell(string(a[1]), a[2]))
+	c.int(c.l.s.hub(c.user).tell(string(a[1]), a[2]))
 }
 
 // tell sends a message to all who hear a channel and returns how many there are.
-func (s *Server) tell(channel string, message []byte) int64 {
-	n := s.send("", "message", channel, message)
-	for pattern, clients := range s.patterns {
+func (h *hub) tell(channel string, message []byte) int64 {
+	n := h.send("", "message", channel, message)
+	for pattern, clients := range h.patterns {
 		if !glob([]byte(pattern), []byte(channel)) {
 			continue
 		}
@@ -147,8 +160,8 @@ func (s *Server) tell(channel string, message []byte) int64 {
 	return n
 }
 
-func (s *Server) send(prefix, event, channel string, message []byte) (n int64) {
-	for _, c := range byAge(s.channels[prefix+channel]) {
+func (h *hub) send(prefix, event, channel string, message []byte) (n int64) {
+	for _, c := range byAge(h.channels[prefix+channel]) {
 		if c.hear() {
 			c.push(3)
 			c.text(event)
@@ -188,12 +201,12 @@ func (c *conn) hear() bool {
 }
 
 func (c *conn) pubsub(_ *db.Tx, a [][]byte) {
-	s := c.l.s
+	h := c.l.s.hub(c.user)
 	shard := len(a[1]) > 5 && is(a[1][:5], "shard")
 	switch sub := a[1]; {
 	case (is(sub, "channels") || is(sub, "shardchannels")) && len(a) <= 3:
 		var list [][]byte
-		for ch := range s.channels {
+		for ch := range h.channels {
 			if strings.HasPrefix(ch, shardChannel) != shard {
 				continue
 			}
@@ -212,10 +225,10 @@ func (c *conn) pubsub(_ *db.Tx, a [][]byte) {
 			if shard {
 				key = shardChannel + key
 			}
-			c.int(int64(len(s.channels[key])))
+			c.int(int64(len(h.channels[key])))
 		}
 	case is(sub, "numpat") && len(a) == 2:
-		c.int(int64(len(s.patterns)))
+		c.int(int64(len(h.patterns)))
 	default:
 		c.subcommand(a)
 	}
@@ -226,20 +239,24 @@ func (c *conn) subcommand(a [][]byte) {
 	c.fail("ERR unknown subcommand or wrong number of arguments for '" + string(a[1]) + "'. Try " + strings.ToUpper(c.last) + " HELP.")
 }
 
-// keyspace publishes events of a database, if they are asked for.
-func (s *Server) keyspace(database string, events []db.Event) {
+// keyspace publishes events of a database to one of its users, if they are asked for.
+func (s *Server) keyspace(as alias, events []db.Event) {
 	if s.events == "" {
 		return
+	}
+	h, database := s.hub(as.user), as.name
+	if Numbered(database) {
+		database = database[2:]
 	}
 	for _, e := range events {
 		if !strings.ContainsRune(s.events, rune(e.Class)) && !(strings.Contains(s.events, "A") && e.Class != 'n' && e.Class != 'm') {
 			continue
 		}
 		if strings.Contains(s.events, "K") {
-			s.tell("__keyspace@"+database+"__:"+e.Key, []byte(e.Name))
+			h.tell("__keyspace@"+database+"__:"+e.Key, []byte(e.Name))
 		}
 		if strings.Contains(s.events, "E") {
-			s.tell("__keyevent@"+database+"__:"+e.Name, []byte(e.Key))
+			h.tell("__keyevent@"+database+"__:"+e.Name, []byte(e.Key))
 		}
 	}
 }

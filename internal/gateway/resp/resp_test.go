@@ -250,11 +250,11 @@ func TestPubSub(t *testing.T) {
 
 // Users log in, and may do what their rights say.
 func TestAuth(t *testing.T) {
-	addr, _ := start(t, resp.Options{Login: func(_ context.Context, user, password string) (string, error) {
+	addr, _ := start(t, resp.Options{Login: func(_ context.Context, user, password string) (resp.User, error) {
 		if password != "secret" {
-			return "", errors.New("no")
+			return resp.User{}, errors.New("no")
 		}
-		return user, nil
+		return resp.User{Name: user}, nil
 	}})
 	c := dial(t, addr)
 	c.want("-NOAUTH Authentication required.", "GET", "a")

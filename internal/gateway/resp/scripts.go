@@ -48,6 +48,7 @@ type scripts struct {
 	bySum map[string]*script
 	bytes int
 	vm    *lua.LState // nil until it is needed
+	user  string      // whose scripts have run in it
 	safe  *lua.LTable // the global names that scripts see
 	libs  map[*db.DB]*libraries
 
@@ -123,6 +124,16 @@ func (r *scripts) flush() {
 	}
 }
 
+// serve gives up the machine when another user has had it: a script can leave things in it that
+// would run with the rights of the next.
+func (r *scripts) serve(user string) {
+	if r.vm != nil && r.user != user {
+		r.vm.Close()
+		r.vm = nil
+	}
+	r.user = user
+}
+
 func (c *conn) script(_ *db.Tx, a [][]byte) {
 	r := &c.l.s.scripts
 	switch sub := a[1]; {
@@ -138,8 +149,10 @@ func (c *conn) script(_ *db.Tx, a [][]byte) {
 			c.bool(r.bySum[string(bytes.ToLower(sum))] != nil)
 		}
 	case is(sub, "flush") && (len(a) == 2 || len(a) == 3 && (is(a[2], "sync") || is(a[2], "async"))):
-		r.flush()
-		c.ok()
+		if c.mayAdmin(sub) {
+			r.flush()
+			c.ok()
+		}
 	case is(sub, "flush"):
 		c.fail("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
 	case is(sub, "kill") && len(a) == 2: // who runs one has the loop
@@ -231,7 +244,7 @@ func (r *scripts) run(c *conn, tx *db.Tx, kind, name string, push func(*lua.LSta
 // protected calls something in Lua within the limits. It returns a value, and whether the
 // script has asked for version 3 of the protocol; or how it failed; or an error as run does.
 func (r *scripts) protected(c *conn, tx *db.Tx, push func(*lua.LState) int) (v lua.LValue, resp3 bool, failed, err error) {
-	if r.vm == nil {
+	if r.serve(c.user); r.vm == nil {
 		r.open()
 	}
 	l := r.vm

@@ -28,13 +28,21 @@ type Database struct {
 	Leave  func() // is called when the server does not need it any more; may be nil
 }
 
+// User is who a client is. Users do not see each other's connections, messages and events.
+type User struct {
+	Name  string
+	Admin bool // may change what concerns all clients, and see and end their connections
+}
+
 // Options are what a server needs from the rest of Atoll.
 type Options struct {
 	// Open returns a database, or a version of one (name@version), for a user. With
 	// create, one that does not exist is made.
 	Open func(ctx context.Context, user, name string, create bool) (Database, error)
-	// Login checks a password, and returns the user's name. Nil lets everyone in.
-	Login func(ctx context.Context, user, password string) (string, error)
+	// Login checks a password, and returns whose it is. Nil lets everyone in.
+	Login func(ctx context.Context, user, password string) (User, error)
+	// Trusted is the administrator that clients are when Login is nil; "default" if empty.
+	Trusted string
 	// Version is that of Atoll.
 	Version string
 	// MaxClients limits connections; 0 is 10000.
@@ -57,17 +65,16 @@ type Server struct {
 	total  atomic.Int64 // clients ever
 
 	// Of the loop.
-	maxBulk  int
-	cursors  *cursors
-	config   map[string]string
-	events   string // which keyspace events are published
-	channels map[string]map[*conn]struct{}
-	patterns map[string]map[*conn]struct{}
-	dbs      map[string]*opened // by user and name
-	opening  map[string]*opening
-	done     int64 // commands
-	stats    map[string]int64
-	scripts  scripts
+	maxBulk int
+	cursors *cursors
+	config  map[string]string
+	events  string             // which keyspace events are published
+	hubs    map[string]*hub    // by user
+	dbs     map[string]*opened // by user and name
+	opening map[string]*opening
+	done    int64 // commands
+	stats   map[string]int64
+	scripts scripts
 
 	mu struct {
 		sync.Mutex
@@ -80,13 +87,15 @@ type Server struct {
 // New starts a server that has no listeners yet.
 func New(o Options) (*Server, error) {
 	s := &Server{maxBulk: maxBulk, o: o, log: o.Log, started: time.Now(), rng: rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
-		channels: make(map[string]map[*conn]struct{}), patterns: make(map[string]map[*conn]struct{}),
-		dbs: make(map[string]*opened), opening: make(map[string]*opening), stats: make(map[string]int64)}
+		hubs: make(map[string]*hub), dbs: make(map[string]*opened), opening: make(map[string]*opening), stats: make(map[string]int64)}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
 	if s.o.MaxClients == 0 {
 		s.o.MaxClients = 10000
+	}
+	if s.o.Trusted == "" {
+		s.o.Trusted = "default"
 	}
 	s.cursors = newCursors()
 	s.scripts = scripts{s: s, bySum: make(map[string]*script)}
@@ -173,9 +182,10 @@ func (s *Server) add(nc net.Conn, peer net.Conn, g *guest) error {
 	}
 	id := s.nextID.Add(1)
 	c := &conn{l: s.l, fd: fd, age: int32(id), id: id, peer: address(peer.RemoteAddr()), at: address(peer.LocalAddr()),
-		born: time.Now(), proto: 2, user: "default", known: s.o.Login == nil, dbName: "db0"}
+		born: time.Now(), proto: 2, dbName: "db0"}
+	c.logout()
 	if g != nil {
-		c.user, c.dbName, c.proto, c.known, c.relayed = g.User, g.DB, g.Proto, true, true
+		c.user, c.dbName, c.proto, c.known, c.admin, c.relayed = g.User, g.DB, g.Proto, true, false, true
 	}
 	s.total.Add(1)
 	full := s.count.Add(1) > int64(s.o.MaxClients)
