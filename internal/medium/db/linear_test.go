@@ -1,6 +1,7 @@
 package db_test
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -13,6 +14,7 @@ import (
 	"github.com/anishathalye/porcupine"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
@@ -21,6 +23,7 @@ type call struct {
 	kind db.Kind
 	add  bool // else take
 	arg  string
+	txn  bool // in a transaction
 }
 
 // models says what one key of each kind does, as a text: a number, or elements.
@@ -64,46 +67,60 @@ var models = porcupine.Model{
 }
 
 // do runs a call and returns its result as the model has it.
-func (c call) do(d *db.DB) (string, error) {
-	var out string
+func (c call) do(d *db.DB) (out string, err error) {
+	if !c.txn {
+		err = d.Update(ctx, func(tx *db.Tx) (err error) { out, err = c.on(tx); return err })
+		return out, err
+	}
+	for err = atoll.ErrConflict; errors.Is(err, atoll.ErrConflict); {
+		var txn *db.Txn
+		if txn, err = d.Begin(ctx, time.Hour); err != nil {
+			break
+		}
+		var said []string // the client hears the first, that of the snapshot
+		err = txn.Run(func(tx *db.Tx) error {
+			out, err := c.on(tx)
+			said = append(said, out)
+			return err
+		})
+		if err == nil {
+			out, err = said[0], txn.Commit(ctx)
+		}
+		txn.Rollback()
+	}
+	return out, err
+}
+
+func (c call) on(tx *db.Tx) (string, error) {
 	key, el := b(c.kind.String()), b("n")
 	delta := int64(0)
 	if c.add {
 		delta = 1
 	}
-	err := d.Update(ctx, func(tx *db.Tx) error {
-		switch c.kind {
-		case db.String:
-			n, err := tx.IncrBy(key, delta)
-			out = fmt.Sprint(n)
-			return err
-		case db.Hash:
-			n, err := tx.HIncrBy(key, el, delta)
-			out = fmt.Sprint(n)
-			return err
-		case db.ZSet:
-			r, err := tx.ZPut(key, el, db.FloatScore(float64(delta)), db.ZIncr)
-			out = fmt.Sprint(r.Score.Float())
-			return err
-		case db.List:
-			if c.add {
-				n, err := tx.Push(key, false, raw(c.arg))
-				out = fmt.Sprint(n)
-				return err
-			}
-			v, err := tx.Pop(key, true)
-			out = string(v.Text())
-			return err
-		}
-		do := tx.SRem
+	switch c.kind {
+	case db.String:
+		n, err := tx.IncrBy(key, delta)
+		return fmt.Sprint(n), err
+	case db.Hash:
+		n, err := tx.HIncrBy(key, el, delta)
+		return fmt.Sprint(n), err
+	case db.ZSet:
+		r, err := tx.ZPut(key, el, db.FloatScore(float64(delta)), db.ZIncr)
+		return fmt.Sprint(r.Score.Float()), err
+	case db.List:
 		if c.add {
-			do = tx.SAdd
+			n, err := tx.Push(key, false, raw(c.arg))
+			return fmt.Sprint(n), err
 		}
-		yes, err := do(key, b(c.arg))
-		out = fmt.Sprint(yes)
-		return err
-	})
-	return out, err
+		v, err := tx.Pop(key, true)
+		return string(v.Text()), err
+	}
+	do := tx.SRem
+	if c.add {
+		do = tx.SAdd
+	}
+	yes, err := do(key, b(c.arg))
+	return fmt.Sprint(yes), err
 }
 
 // All clients see one order of things, also across power cuts: what was answered
@@ -128,7 +145,7 @@ func TestLinearizable(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, uint64(life*10+client+1)))
 			wg.Go(func() {
 				for i := range 60 {
-					c := call{db.Kind(1 + rng.IntN(5)), rng.IntN(2) == 0, fmt.Sprintf("<%d>", rng.IntN(3))}
+					c := call{db.Kind(1 + rng.IntN(5)), rng.IntN(2) == 0, fmt.Sprintf("<%d>", rng.IntN(3)), rng.IntN(2) == 0}
 					if c.kind == db.List {
 						c.arg = fmt.Sprintf("%d.%d.%d", life, client, i)
 					}

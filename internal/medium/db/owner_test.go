@@ -84,7 +84,7 @@ func TestOwnersComeAndGo(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, uint64(life*10+client+1)))
 			wg.Go(func() {
 				for i := 0; int64(time.Since(begun)) < cut.Load(); i++ {
-					in := call{db.Kind(1 + rng.IntN(5)), rng.IntN(2) == 0, fmt.Sprintf("<%d>", rng.IntN(3))}
+					in := call{db.Kind(1 + rng.IntN(5)), rng.IntN(2) == 0, fmt.Sprintf("<%d>", rng.IntN(3)), rng.IntN(2) == 0}
 					if in.kind == db.List {
 						in.arg = fmt.Sprintf("%d.%d.%d", life, client, i)
 					}
