@@ -6,7 +6,7 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X main.version=$(VERSION)
 export CGO_ENABLED ?= 0
 
-.PHONY: build demo test compile race chaos suites lint bench bench-files generate packages man clean
+.PHONY: build demo test compile race chaos suites suites-redis lint bench bench-files generate packages man clean
 
 build:            ## the static binary, bin/atoll
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/atoll ./cmd/atoll
@@ -36,6 +36,9 @@ chaos: packages   ## break a cluster in network namespaces for CHAOS_TIME (needs
 
 suites: build     ## pjdfstest, xfstests, LTP, PostgreSQL and a build by Go on a mount, from the folder ATOLL_SUITES (needs root)
 	@bash scripts/suites.sh
+
+suites-redis:     ## Redis's own tests, from Debian's source package or the folder ATOLL_REDIS_SOURCE
+	@GO=$(GO) bash scripts/suites-redis.sh
 
 lint:             ## gofmt, go vet, staticcheck
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "gofmt would change:"; echo "$$out"; exit 1; fi

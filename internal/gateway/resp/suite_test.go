@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"flag"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,39 +19,38 @@ import (
 var suiteTable = flag.Bool("suite-table", false, "write the results of Redis's suite into docs/redis.md")
 
 // suite lists the units of Redis 7.0.15's own tests, with how many are right on
-// Redis itself in this profile, and the tests that are left out, with the reason.
+// Redis itself in this profile and how many here, and the tests that are left out, with the reason.
 var suite = []struct {
 	unit  string
 	redis int
+	here  int
 	skip  map[string]string // name: reason
 }{
-	{"unit/protocol", 19, nil},
-	{"unit/type/string", 72, nil},
-	{"unit/type/incr", 23, nil},
-	{"unit/type/hash", 72, map[string]string{
-		"Hash ziplist of various encodings":                 "wants the fields in the order of insertion; ours are sorted",
-		"Hash ziplist of various encodings - sanitize dump": "the same",
+	{"unit/protocol", 19, 19, nil},
+	{"unit/type/string", 72, 71, map[string]string{"trim on SET with big value": "runs only where jemalloc is"}},
+	{"unit/type/incr", 23, 23, nil},
+	{"unit/type/hash", 72, 70, map[string]string{
+		"Hash ziplist of various encodings":                 "wants the fields in the order of insertion",
+		"Hash ziplist of various encodings - sanitize dump": "wants the fields in the order of insertion",
 	}},
-	{"unit/type/list", 220, map[string]string{"SWAPDB awakes blocked client": "SWAPDB"}},
-	{"unit/type/list-3", 9, nil},
-	{"unit/type/set", 94, nil},
-	{"unit/type/zset", 270, nil},
-	{"unit/type/stream", 63, nil},
-	{"unit/type/stream-cgroups", 48, map[string]string{
+	{"unit/type/list", 220, 219, map[string]string{"SWAPDB awakes blocked client": "SWAPDB"}},
+	{"unit/type/list-3", 9, 9, nil},
+	{"unit/type/set", 94, 94, nil},
+	{"unit/type/zset", 270, 270, nil},
+	{"unit/type/stream", 63, 63, nil},
+	{"unit/type/stream-cgroups", 48, 46, map[string]string{
 		"XGROUP DESTROY should unblock XREADGROUP with -NOGROUP":          "counts errors by INFO",
 		"Loading from legacy (Redis <= v6.2.x, rdb_ver < 10) persistence": "RESTORE of Redis's own format",
-		"Blocking XREADGROUP: swapped DB, key doesn't exist":              "SWAPDB",
-		"Blocking XREADGROUP: swapped DB, key is not a stream":            "SWAPDB",
 	}},
-	{"unit/expire", 56, nil},
-	{"unit/scan", 17, nil},
-	{"unit/keyspace", 52, nil},
-	{"unit/sort", 48, nil},
-	{"unit/bitops", 45, nil},
-	{"unit/bitfield", 16, nil},
-	{"unit/hyperloglog", 16, map[string]string{"PFADD / PFCOUNT cache invalidation works": "wants PFCOUNT to write"}},
-	{"unit/geo", 59, nil},
-	{"unit/multi", 35, map[string]string{
+	{"unit/expire", 56, 56, nil},
+	{"unit/scan", 17, 17, nil},
+	{"unit/keyspace", 52, 52, nil},
+	{"unit/sort", 48, 48, nil},
+	{"unit/bitops", 45, 45, nil},
+	{"unit/bitfield", 16, 16, nil},
+	{"unit/hyperloglog", 16, 15, map[string]string{"PFADD / PFCOUNT cache invalidation works": "wants PFCOUNT to write"}},
+	{"unit/geo", 59, 59, nil},
+	{"unit/multi", 35, 29, map[string]string{
 		"SWAPDB is able to touch the watched keys that exist":        "SWAPDB",
 		"SWAPDB is able to touch the watched keys that do not exist": "SWAPDB",
 		"MULTI and script timeout":                                   "SCRIPT KILL",
@@ -57,10 +58,33 @@ var suite = []struct {
 		"MULTI-EXEC body and script timeout":                         "SCRIPT KILL",
 		"just EXEC and script timeout":                               "SCRIPT KILL",
 	}},
-	{"unit/dump", 9, map[string]string{"MIGRATE cached connections are released after some time": "MIGRATE"}},
-	{"unit/pubsub", 29, nil},
-	{"unit/quit", 3, nil},
-	{"unit/functions", 86, map[string]string{
+	{"unit/dump", 9, 8, map[string]string{"MIGRATE cached connections are released after some time": "MIGRATE"}},
+	{"unit/pubsub", 29, 29, nil},
+	{"unit/quit", 3, 3, nil},
+	{"unit/scripting", 186, 151, map[string]string{
+		"Timedout read-only scripts can be killed by SCRIPT KILL":                     "SCRIPT KILL",
+		"Timedout read-only scripts can be killed by SCRIPT KILL even when use pcall": "SCRIPT KILL",
+		"Timedout script does not cause a false dead client":                          "SCRIPT KILL",
+		"Timedout script link is still usable after Lua returns":                      "SCRIPT KILL",
+		"EVAL - SELECT inside Lua should not affect the caller":                       "SELECT in a script",
+		"EVAL - JSON smoke test":                                                      "cjson's settings",
+		"EVAL - cmsgpack can pack and unpack circular references?":                    "wants Redis's order of a table's keys",
+		"EVAL does not leak in the Lua stack":                                         "reads Lua's memory from INFO",
+		"SCRIPTING FLUSH ASYNC":                                                       "reads Lua's memory from INFO",
+		"Scripting engine PRNG can be seeded correctly":                               "gives math.randomseed a string",
+		"CLUSTER RESET can not be invoke from within a script":                        "the wording of errors",
+		"Binary code loading failed":                                                  "the wording of errors",
+		"Try trick global protection 1":                                               "the wording of errors",
+		"Try trick global protection 2":                                               "the wording of errors",
+		"Try trick global protection 4":                                               "wants an error for setting _G, which is the script's own",
+		"Script ACL check":                                                            "ACL SETUSER",
+		"not enough good replicas":                                                    "min-replicas-to-write",
+		"reject script do not cause a Lua stack leak":                                 "maxmemory",
+		"Consistent eval error reporting":                                             "maxmemory",
+		"LUA redis.error_reply API":                                                   "counts errors by INFO",
+		"LUA redis.error_reply API with empty string":                                 "counts errors by INFO",
+	}},
+	{"unit/functions", 86, 80, map[string]string{
 		"FUNCTION - test function kill":                                 "SCRIPT KILL",
 		"FUNCTION - test script kill not working on function":           "SCRIPT KILL",
 		"FUNCTION - test function kill not working on eval":             "SCRIPT KILL",
@@ -70,47 +94,56 @@ var suite = []struct {
 	}},
 }
 
-// Redis's own suite runs against us. It is no part of this repository: the variable
-// ATOLL_REDIS_SOURCE names a folder with the source of Redis 7.0.15, in whose src
+// Redis's own suite runs against us, by "make suites-redis". It is no part of this repository: the
+// variable ATOLL_REDIS_SOURCE names a folder with the source of Redis 7.0.15, in whose src
 // redis-cli and redis-benchmark are.
 func TestRedisSuite(t *testing.T) {
 	dir := os.Getenv("ATOLL_REDIS_SOURCE")
 	if dir == "" {
-		t.Skip("ATOLL_REDIS_SOURCE names no folder with the source of Redis 7.0.15")
+		t.Skip("make suites-redis runs it")
 	}
-	var table bytes.Buffer
-	table.WriteString("| unit | right on Redis | right here | left out |\n|---|---|---|---|\n")
-	total, right := 0, 0
 	for _, s := range suite {
 		t.Run(strings.ReplaceAll(s.unit, "/", "-"), func(t *testing.T) {
-			n := runUnit(t, dir, s.unit, s.skip)
-			total, right = total+s.redis, right+n
-			var out []string
-			for name, why := range s.skip {
-				out = append(out, name+" ("+why+")")
+			if n := runUnit(t, dir, s.unit, s.skip); n != s.here {
+				t.Errorf("%d tests are right, want %d", n, s.here)
 			}
-			if len(out) > 2 {
-				out = []string{fmt.Sprintf("%d that need SWAPDB, SCRIPT KILL and the like", len(out))}
-			}
-			fmt.Fprintf(&table, "| %s | %d | %d | %s |\n", s.unit, s.redis, n, strings.Join(out, "; "))
 		})
-	}
-	fmt.Fprintf(&table, "| all | %d | %d | |\n", total, right)
-	t.Logf("\n%s", table.String())
-	if *suiteTable && !t.Failed() {
-		const path = "../../../docs/redis.md"
-		text, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		text = regexp.MustCompile(`(?s)\| unit \|.*$`).ReplaceAllLiteral(text, table.Bytes())
-		if err := os.WriteFile(path, text, 0o644); err != nil {
-			t.Fatal(err)
-		}
 	}
 }
 
-var colors = regexp.MustCompile("\x1b\\[[0-9;]*m")
+// The documentation has the numbers that TestRedisSuite insists on, and a reason for all that is missing.
+func TestSuiteTable(t *testing.T) {
+	var table bytes.Buffer
+	table.WriteString("| unit | right on Redis | right here | why tests are left out |\n|---|---|---|---|\n")
+	total, right := 0, 0
+	for _, s := range suite {
+		if (s.here < s.redis) != (len(s.skip) > 0) {
+			t.Errorf("%s: %d of %d are right, and %d left out", s.unit, s.here, s.redis, len(s.skip))
+		}
+		total, right = total+s.redis, right+s.here
+		reasons := slices.Compact(slices.Sorted(maps.Values(s.skip)))
+		fmt.Fprintf(&table, "| %s | %d | %d | %s |\n", s.unit, s.redis, s.here, strings.Join(reasons, "; "))
+	}
+	fmt.Fprintf(&table, "| all | %d | %d | |\n", total, right)
+	const path = "../../../docs/redis.md"
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := regexp.MustCompile(`(?s)\| unit \|.*$`).ReplaceAllLiteral(text, table.Bytes())
+	if *suiteTable {
+		if err := os.WriteFile(path, want, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if !bytes.Equal(text, want) {
+		t.Errorf("%s has another table; -suite-table writes this:\n%s", path, &table)
+	}
+}
+
+var (
+	colors   = regexp.MustCompile("\x1b\\[[0-9;]*m")
+	failures = regexp.MustCompile(`(?m)^\[(err|exception)\].*\n.*`)
+)
 
 // runUnit runs a unit against a new server and returns how many tests were right.
 func runUnit(t *testing.T, dir, unit string, skip map[string]string) int {
@@ -126,10 +159,8 @@ func runUnit(t *testing.T, dir, unit string, skip map[string]string) int {
 	cmd.Dir = dir
 	out, err := cmd.CombinedOutput()
 	out = colors.ReplaceAll(out, nil)
-	for _, l := range strings.Split(string(out), "\n") {
-		if strings.HasPrefix(l, "[err]") || strings.HasPrefix(l, "[exception]") {
-			t.Error(l)
-		}
+	for _, failure := range failures.FindAll(out, -1) {
+		t.Errorf("%.500s", failure)
 	}
 	if err != nil {
 		t.Errorf("%v\n%.3000s", err, out[max(len(out)-3000, 0):])
