@@ -1,22 +1,32 @@
 package db
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // Commands on keys of any kind. In a split database a name may have a key of each
 // kind: the argument kind chooses one; None means whatever there is, in the order
 // of the kinds. In a unified one it is a condition, and None means any.
 
+// findKey is find for those who ask about a key as a whole.
+func (tx *Tx) findKey(space byte, name []byte) *rec {
+	r := tx.find(space, name)
+	r.row.whole = true
+	return r
+}
+
 // rows returns the recs of what a name holds.
 func (tx *Tx) rows(kind Kind, name []byte) []*rec {
 	if !tx.db.split {
-		if r := tx.find(0, name); r.row.kind != None && (kind == None || kind == r.row.kind) {
+		if r := tx.findKey(0, name); r.row.kind != None && (kind == None || kind == r.row.kind) {
 			return []*rec{r}
 		}
 		return nil
@@ -26,7 +36,7 @@ func (tx *Tx) rows(kind Kind, name []byte) []*rec {
 		if kind != None && kind != k {
 			continue
 		}
-		if r := tx.find(byte(k), name); r.row.kind != None {
+		if r := tx.findKey(byte(k), name); r.row.kind != None {
 			list = append(list, r)
 		}
 	}
@@ -36,14 +46,14 @@ func (tx *Tx) rows(kind Kind, name []byte) []*rec {
 // one returns the first of rows without allocating, or nil.
 func (tx *Tx) one(kind Kind, name []byte) *rec {
 	if !tx.db.split {
-		if r := tx.find(0, name); r.row.kind != None && (kind == None || kind == r.row.kind) {
+		if r := tx.findKey(0, name); r.row.kind != None && (kind == None || kind == r.row.kind) {
 			return r
 		}
 		return nil
 	}
 	for k := String; k < kinds; k++ {
 		if kind == None || kind == k {
-			if r := tx.find(byte(k), name); r.row.kind != None {
+			if r := tx.findKey(byte(k), name); r.row.kind != None {
 				return r
 			}
 		}
@@ -146,7 +156,6 @@ func (tx *Tx) Expires(kind Kind, name []byte) (at int64, ok bool) {
 	if r == nil {
 		return 0, false
 	}
-	r.row.whole = true
 	return r.row.expire, true
 }
 
@@ -163,7 +172,6 @@ func (tx *Tx) Rename(kind Kind, from, to []byte) error {
 	for _, r := range list {
 		w := *r.row
 		d := tx.find(tx.space(w.kind), to)
-		d.row.whole, r.row.whole = true, true
 		tx.drop(d)
 		*d.row = row{kind: w.kind, expire: w.expire, val: w.val, id: w.id, count: w.count, head: w.head, stream: w.stream, indexed: d.row.indexed, whole: true}
 		tx.counters.keys[w.kind]++
@@ -197,6 +205,9 @@ func (tx *Tx) Names(kind Kind, low, high Bound, back bool, fn func(name []byte, 
 		}
 		if it.val[0]&expires != 0 {
 			if w, err := decodeRow(it.val); err != nil || w.expire <= tx.now {
+				if tx.txn != nil { // others may have prolonged its life in time
+					tx.txn.stale = true
+				}
 				continue
 			}
 		}
@@ -236,15 +247,31 @@ func (tx *Tx) RandomName(rng *rand.Rand) []byte {
 	return last
 }
 
-// Clear removes all keys and returns how many there were.
-func (tx *Tx) Clear() int64 {
+// Clear removes all keys, at the same cost for any number, and returns how many there were
+// when that is durable on all copies.
+func (db *DB) Clear(ctx context.Context) (n int64, err error) {
+	if db.version {
+		return 0, fmt.Errorf("clear a version: %w", atoll.ErrReadOnly)
+	}
+	err = db.run(ctx, func(tx *Tx) (err error) { n, err = tx.Clear(); return err })
+	return n, err
+}
+
+// Clear removes all keys and returns how many there were. Where it is not a unit by itself
+// (in Update, Whole, Together and transactions) they are all in memory until that ends, so
+// too many are atoll.ErrTooLarge and nothing is done.
+func (tx *Tx) Clear() (int64, error) {
 	n := tx.Keys(None)
+	alone := !tx.wrote && !tx.together && tx.txn == nil
+	if n > clearMost && !alone {
+		return 0, fmt.Errorf("remove %d keys in a transaction or script, where %d is the most; flush outside of it: %w", n, clearMost, atoll.ErrTooLarge)
+	}
 	if tx.txn == nil {
 		defer tx.db.missed()
 	}
-	if n > clearEach && !tx.wrote && !tx.together && tx.txn == nil {
+	if n > clearEach && alone {
 		tx.clearAll()
-		return n
+		return n, nil
 	}
 	var names [][]byte
 	collect := func(name []byte, kind Kind) bool {
@@ -255,13 +282,16 @@ func (tx *Tx) Clear() int64 {
 		tx.Names(k, Bound{}, Bound{}, false, collect)
 	}
 	for _, name := range names {
-		tx.drop(tx.find(name[0], name[1:]))
+		tx.drop(tx.findRow(name[0], name[1:], false))
 	}
-	return n
+	return n, nil
 }
 
-// clearEach is up to how many keys are removed one by one.
-const clearEach = 1000
+// Up to clearEach keys are removed one by one, and up to clearMost where there is no other way.
+const (
+	clearEach = 1000
+	clearMost = 100_000
+)
 
 // clearAll removes everything by ranges.
 func (tx *Tx) clearAll() {

@@ -185,7 +185,7 @@ func (tx *Tx) touch(r *rec) {
 		delete(tx.absent.of, maphash.String(tx.shelf.seed, r.key[2:]))
 	}
 	if tx.txn == nil && len(tx.db.txns) > 0 && r.key[0] == prefixElement {
-		tx.db.changed[r.key] = tx.seq()
+		tx.db.noteChange(r.key, tx.seq())
 	}
 }
 
@@ -247,7 +247,7 @@ func (tx *Tx) findRow(space byte, name []byte, whole bool) *rec {
 			}
 			tx.size += len(val)
 		}
-		if tx.txn != nil {
+		if tx.txn != nil && !tx.txn.seen[r.key].undone {
 			tx.txn.seen[r.key] = seen{kind: r.row.kind, id: r.row.id}
 		}
 	}
@@ -272,8 +272,11 @@ func (tx *Tx) expired(r *rec) *rec {
 // another.
 func (tx *Tx) get(kind Kind, name []byte) (*rec, error) {
 	r := tx.find(tx.space(kind), name)
-	if r.row.kind != kind && r.row.kind != None {
-		return r, ErrType
+	if r.row.kind != kind {
+		r.row.whole = true
+		if r.row.kind != None {
+			return r, ErrType
+		}
 	}
 	return r, nil
 }
@@ -324,7 +327,7 @@ func (tx *Tx) drop(r *rec) {
 		}
 	}
 	tx.counters.keys[w.kind]--
-	*w = row{indexed: w.indexed, whole: w.whole}
+	*w = row{indexed: w.indexed, whole: true}
 	tx.shape()
 	tx.touch(r)
 }
