@@ -46,9 +46,8 @@ type Service struct {
 	log       *slog.Logger
 	functions map[string]function
 	tries     tries
-	seal      cipher.AEAD       // of tickets
-	system    *seat             // the database with what is known of all media
-	turns     [64]chan struct{} // of those who change versions, by mid
+	seal      cipher.AEAD // of tickets
+	system    *seat       // the database with what is known of all media
 
 	// keeping is taken by those who make references, and wholly by who deletes files.
 	keeping *semaphore.Weighted
@@ -70,6 +69,7 @@ type Service struct {
 		ofGuests map[string]*handle // those of them that may have to make room
 		records  map[string]*record // by mid; never changed in place
 		spent    map[string]int64   // by uid: bytes written to temporary files that have a bound
+		turns    map[string]*turn   // by mid, of those that somebody wants
 		seed     []byte             // of the keys of users
 	}
 }
@@ -81,9 +81,6 @@ func Open(o Options) *Service {
 	if s.idle == 0 {
 		s.idle = time.Hour
 	}
-	for i := range s.turns {
-		s.turns[i] = make(chan struct{}, 1)
-	}
 	s.seal = newSeal()
 	s.functions = functions(calls{s})
 	s.system = newSeat(s.openSystem)
@@ -94,6 +91,7 @@ func Open(o Options) *Service {
 	s.mu.ofGuests = map[string]*handle{}
 	s.mu.records = map[string]*record{}
 	s.mu.spent = map[string]int64{}
+	s.mu.turns = map[string]*turn{}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.wg.Go(func() { s.tidy(ctx) })

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"slices"
 	"strconv"
 	"time"
@@ -85,15 +84,34 @@ func (h history) next() int64 {
 	return n + 1
 }
 
+// turn is taken by who changes the versions of a medium.
+type turn struct {
+	taken chan struct{}
+	users int // who have it or wait for it; guarded by Service.mu
+}
+
 // alone keeps others from changing the versions of a medium until done is called.
 func (s *Service) alone(ctx context.Context, mid string) (done func(), err error) {
-	h := fnv.New32a()
-	h.Write([]byte(mid))
-	turn := s.turns[h.Sum32()%uint32(len(s.turns))]
+	s.mu.Lock()
+	t := s.mu.turns[mid]
+	if t == nil {
+		t = &turn{taken: make(chan struct{}, 1)}
+		s.mu.turns[mid] = t
+	}
+	t.users++
+	s.mu.Unlock()
+	leave := func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if t.users--; t.users == 0 {
+			delete(s.mu.turns, mid)
+		}
+	}
 	select {
-	case turn <- struct{}{}:
-		return func() { <-turn }, nil
+	case t.taken <- struct{}{}:
+		return func() { <-t.taken; leave() }, nil
 	case <-ctx.Done():
+		leave()
 		return nil, fmt.Errorf("wait for other changes of versions: %w", atoll.ErrTimeout)
 	}
 }
