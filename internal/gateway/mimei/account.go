@@ -188,7 +188,7 @@ func (s *Service) mayCreate(ctx context.Context, x *session) error {
 	}
 	count := 0
 	err = s.eachRecord(ctx, func(r *record) {
-		if r.Author == x.uid {
+		if r.Owner == x.name { // copies have other authors
 			count++
 		}
 	})

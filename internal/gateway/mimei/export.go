@@ -21,6 +21,7 @@ import (
 // exporter writes a stream to a temporary file.
 type exporter struct {
 	s   *Service
+	out *handle
 	t   tree
 	ino uint64
 	buf []byte
@@ -72,7 +73,7 @@ func (c calls) MMExport(ctx context.Context, sid, mid, ver string, base ...strin
 	if err != nil {
 		return "", err
 	}
-	e := &exporter{s: c.s, t: t, ino: ino, sum: sha256.New()}
+	e := &exporter{s: c.s, out: out, t: t, ino: ino, sum: sha256.New()}
 	if err := e.export(ctx, r, v, from); err != nil {
 		c.s.endHandle(ctx, out)
 		return "", err
@@ -154,6 +155,9 @@ func (e *exporter) put(ctx context.Context, i *item) error {
 	if len(e.buf) < copyPiece && i.Op != opEnd {
 		return ctx.Err()
 	}
+	if err := e.s.spend(e.out, len(e.buf)); err != nil {
+		return err
+	}
 	err = e.t.Write(ctx, e.ino, e.buf, e.off, false)
 	e.off += int64(len(e.buf))
 	e.buf = e.buf[:0]
@@ -194,8 +198,15 @@ func (e *exporter) mac(ctx context.Context, id string) error {
 func (e *exporter) contents(ctx context.Context, r *reader) error {
 	zero := make([]byte, pageBytes)
 	p := make([]byte, min(pageBytes, r.size))
-	for pos := int64(0); pos < r.size; {
-		n, err := r.readAt(p[:min(pageBytes, r.size-pos)], pos)
+	for pos, end := int64(0), int64(0); pos < r.size; {
+		err := ctx.Err()
+		if err == nil && pos == end {
+			pos, end, err = r.stretch(pos)
+		}
+		if err != nil {
+			return err
+		}
+		n, err := r.readAt(p[:min(pageBytes, end-pos)], pos)
 		if err != nil || n == 0 {
 			return err
 		}

@@ -42,11 +42,14 @@ func TestFull(t *testing.T) {
 			}
 		}
 	}
+	export := p.text("MMExport", anna, mid, p.text("MMBackup", anna, mid, ""))
+	p.do("MMDelVers", anna, mid, "1")
 	quota(1)
 	until(mimei.ErrQuota)
 	p.refused(mimei.ErrQuota, "Sadd", db, "s", "m")
 	p.is(int64(2), "Get", db, "a")
 	p.is(int64(1), "Del", db, "a")
+	p.refused(mimei.ErrQuota, "MMImport", export)
 	quota(0)
 	until(nil)
 }

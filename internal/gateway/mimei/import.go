@@ -2,13 +2,16 @@ package mimei
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"path"
 	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -22,6 +25,11 @@ import (
 // brings it may administer the copy. Cur must be as the last version left it: it becomes
 // the new one. When that fails, cur and the versions are what they were.
 func (c calls) MMImport(ctx context.Context, fsid string) (*mimei.Imported, error) {
+	return c.bring(ctx, fsid, "")
+}
+
+// bring is MMImport of one medium, or with mid "" of any.
+func (c calls) bring(ctx context.Context, fsid, mid string) (*mimei.Imported, error) {
 	x, err := c.s.known(fsid)
 	if err != nil {
 		return nil, err
@@ -35,9 +43,13 @@ func (c calls) MMImport(ctx context.Context, fsid string) (*mimei.Imported, erro
 		return nil, err
 	}
 	read := func() *items { return readItems(bufio.NewReaderSize(&seeker{reader: r}, copyPiece)) }
-	head, err := read().verify(ctx)
+	signed := read()
+	head, err := signed.verify(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if mid != "" && head.Mid != mid {
+		return nil, fail(mimei.ErrIntegrity, "the export is of medium %s, not of %s", head.Mid, shorten(mid))
 	}
 	if err := c.s.receive(ctx, x, head); err != nil {
 		return nil, err
@@ -48,7 +60,7 @@ func (c calls) MMImport(ctx context.Context, fsid string) (*mimei.Imported, erro
 	}
 	defer done()
 	out := &mimei.Imported{Mid: head.Mid, Ver: head.Ver}
-	m := importer{s: c.s, x: x, head: head, items: read()}
+	m := importer{s: c.s, x: x, head: head, items: read(), signed: signed.statement()}
 	return out, m.run(ctx)
 }
 
@@ -76,8 +88,20 @@ func (s *Service) receive(ctx context.Context, x *session, head *heading) error 
 		return s.backend.Create(ctx, m)
 	})
 	if err == nil {
-		_, err = s.allowed(ctx, x, r.Mid, mimei.RightWrite|mimei.RightVersion)
+		err = s.mayImport(ctx, x, r.Mid)
 	}
+	return err
+}
+
+// mayImport fails unless a session may import into a medium that is here.
+func (s *Service) mayImport(ctx context.Context, x *session, mid string) error {
+	_, err := s.entitled(ctx, x, mid, mimei.RightWrite|mimei.RightVersion)
+	return err
+}
+
+// whole notes that cur is no part of an import any more.
+func (s *Service) whole(ctx context.Context, mid string) error {
+	_, err := s.change(ctx, mid, func(_ *db.Tx, r *record) error { r.Importing = false; return nil })
 	return err
 }
 
@@ -87,6 +111,8 @@ type importer struct {
 	x     *session
 	head  *heading
 	items *items
+	// signed is the statement that was verified. The file may have been changed since.
+	signed []byte
 
 	v     *Visit // cur
 	batch []*item
@@ -113,10 +139,13 @@ func (m *importer) run(ctx context.Context) error {
 		return err
 	}
 	if v, err := h.find(m.head.Ver); err == nil {
-		if v.Props[propID] == m.head.ID {
-			return nil // it is here
+		if v.Props[propID] != m.head.ID {
+			return fail(mimei.ErrConflict, "version %s of medium %s is here with other contents: both clusters have changed it", m.head.Ver, mid)
 		}
-		return fail(mimei.ErrConflict, "version %s of medium %s is here with other contents: both clusters have changed it", m.head.Ver, mid)
+		if h.r.Importing { // we crashed
+			return m.s.discard(ctx, h)
+		}
+		return nil // it is here
 	}
 	number, err := strconv.ParseInt(m.head.Ver, 10, 64)
 	if err != nil || number <= 0 {
@@ -131,7 +160,7 @@ func (m *importer) run(ctx context.Context) error {
 	if err := m.untouched(ctx, h); err != nil {
 		return err
 	}
-	// When we crash now, cur is known to be of no worth.
+	// Calls cannot write to cur from now on, so when we crash it is known to be of no worth.
 	if _, err := m.s.change(ctx, mid, func(_ *db.Tx, r *record) error { r.Importing = true; return nil }); err != nil {
 		return err
 	}
@@ -140,14 +169,11 @@ func (m *importer) run(ctx context.Context) error {
 		err = m.keep(ctx, number)
 	}
 	if err != nil {
-		back := context.WithoutCancel(ctx)
-		if derr := m.s.discard(back, h); derr != nil {
+		if derr := m.s.discard(context.WithoutCancel(ctx), h); derr != nil {
 			return errors.Join(err, fmt.Errorf("take cur back: %w", derr))
 		}
-		_, cerr := m.s.change(back, mid, func(_ *db.Tx, r *record) error { r.Importing = false; return nil })
-		return errors.Join(err, cerr)
 	}
-	return nil
+	return err
 }
 
 // untouched fails when cur has what no version has, unless an import left it there.
@@ -214,11 +240,14 @@ func (m *importer) fill(ctx context.Context, h history, base *Version) (err erro
 	defer func() { err = errors.Join(err, m.drop(ctx)) }()
 	for {
 		i, err := m.items.next()
+		if err == io.EOF {
+			err = fail(mimei.ErrIntegrity, "the export was cut short while it was read")
+		}
 		if err == nil {
 			err = ctx.Err()
 		}
 		if err != nil {
-			return err // an end without opEnd would have been noticed
+			return err
 		}
 		if i.Op != opData {
 			if err := m.complete(ctx); err != nil {
@@ -245,6 +274,9 @@ func (m *importer) take(ctx context.Context, i *item) error {
 	case opHead:
 		return nil
 	case opEnd:
+		if !bytes.Equal(m.items.statement(), m.signed) {
+			return fail(mimei.ErrIntegrity, "the export was changed while it was read")
+		}
 		return m.load(ctx)
 	case opKey, opMore, opDel:
 		if !database {
@@ -282,6 +314,9 @@ func (m *importer) load(ctx context.Context) error {
 
 func (v *Visit) load(ctx context.Context, batch []*item) error {
 	if v.far == nil {
+		if err := (data{full: v.DB.Full()}).room(); err != nil {
+			return err
+		}
 		return v.DB.Update(ctx, func(tx *db.Tx) error {
 			for _, i := range batch {
 				if err := loadKey(tx, v.DB.Split(), i); err != nil {
@@ -400,7 +435,14 @@ func (m *importer) beginMac(ctx context.Context, i *item) error {
 		return err
 	}
 	f := &incoming{item: *i, t: tree{v.Files}}
-	a, err := v.Files.Temp(rootIno, files.Make{Mode: unix.S_IFREG | 0o600, UID: m.x.number()})
+	room, err := m.s.room(ctx, m.x, f.t)
+	if err == nil {
+		err = fits(i.Size, room)
+	}
+	var a files.Attr
+	if err == nil {
+		a, err = v.Files.Temp(rootIno, files.Make{Mode: unix.S_IFREG | 0o600, UID: m.x.number()})
+	}
 	if err != nil {
 		v.Leave()
 		return err
@@ -422,6 +464,7 @@ func (m *importer) node(ctx context.Context, i *item) error {
 		return t.removeAll(ctx, dir.Ino, name)
 	}
 	mode := map[string]uint32{opDir: unix.S_IFDIR, opFile: unix.S_IFREG, opLink: unix.S_IFLNK}[i.Op] | i.Mode&0o7777
+	mode &^= unix.S_ISUID | unix.S_ISGID // it is root's here
 	if i.Op != opFile {
 		_, err := t.Make(dir.Ino, name, files.Make{Mode: mode, Target: i.Target})
 		return err
@@ -504,19 +547,47 @@ func (m *importer) drop(ctx context.Context) error {
 	return f.t.Unlink(f.dir, f.name)
 }
 
+// refs returns those references of the heading that count here. A reference lets who reads the
+// medium read a Mac file, so that must have come with this version or with its base, which
+// is what cur refers to by now. Other media must be here, for the session to read.
+func (m *importer) refs(ctx context.Context) (map[string]int, error) {
+	var cur map[string]int
+	err := m.s.book(ctx, func(tx *db.Tx) (err error) {
+		cur, err = readRefs(tx, keyRefs(m.head.Mid))
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	out := map[string]int{}
+	for id, n := range m.head.Refs {
+		counts := cur[id] > 0
+		if mid, _, _ := strings.Cut(id, ":"); !counts && isDigest(mid) && len(id) <= maxPart { // names mean other media there
+			_, err := m.s.allowed(ctx, m.x, mid, mimei.RightRead)
+			if err != nil && !errors.Is(err, mimei.ErrNotExist) && !errors.Is(err, mimei.ErrRight) {
+				return nil, err
+			}
+			counts = err == nil
+		}
+		if counts && n > 0 {
+			out[id] = n
+		}
+	}
+	return out, nil
+}
+
 // keep makes the version.
 func (m *importer) keep(ctx context.Context, number int64) error {
-	err := m.s.note(ctx, func(tx *db.Tx) error { return writeRefs(tx, keyRefs(m.head.Mid), m.head.Refs) })
+	refs, err := m.refs(ctx)
+	if err == nil {
+		err = m.s.note(ctx, func(tx *db.Tx) error { return writeRefs(tx, keyRefs(m.head.Mid), refs) })
+	}
 	if err != nil {
 		return err
 	}
 	h, err := m.s.settle(ctx, m.head.Mid)
-	if err != nil {
-		return err
+	if err == nil {
+		_, err = m.s.take(ctx, h, m.head.Memo, number, m.head.ID, false)
 	}
-	if _, err = m.s.take(ctx, h, m.head.Memo, number, m.head.ID, false); err != nil {
-		return err
-	}
-	_, err = m.s.change(ctx, m.head.Mid, func(_ *db.Tx, r *record) error { r.Importing = false; return nil })
 	return err
 }

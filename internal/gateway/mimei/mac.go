@@ -313,6 +313,9 @@ func (t tree) sums(ctx context.Context, ino uint64, size int64, known *pieces) (
 		g.Go(func() error {
 			var p []byte
 			for i := w; i < pieces; i += workers {
+				if err := ctx.Err(); err != nil { // reading a hole does not ask
+					return err
+				}
 				n := min(macPiece, size-i*macPiece)
 				if sum, ok := known.sum(i, n); ok {
 					copy(out[i*sumLen:], sum[:])

@@ -49,9 +49,6 @@ func (c calls) MMCreate(ctx context.Context, sid, appid, ext, mark string, tp by
 	if tp < mimei.File || tp > mimei.FileSystem {
 		return "", fail(mimei.ErrArg, "type %d: want 1 for a file, 2 for a database, 3 for a file system", tp)
 	}
-	if len(appid) > maxPart || len(ext) > maxPart || len(mark) > maxPart {
-		return "", fail(mimei.ErrTooLarge, "appid, ext and mark may have %d bytes each", maxPart)
-	}
 	if mark == autoMark {
 		n, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 96))
 		if err != nil {
@@ -79,6 +76,9 @@ func (s *Service) makeNew(ctx context.Context, x *session, r *record) error {
 // create makes the medium of a record, if it is not there. The record comes last:
 // what a crash leaves without one is found by the next try.
 func (s *Service) create(ctx context.Context, r *record, make func(Medium) error) error {
+	if len(r.App) > maxPart || len(r.Ext) > maxPart || len(r.Mark) > maxPart {
+		return fail(mimei.ErrTooLarge, "appid, ext and mark may have %d bytes each", maxPart)
+	}
 	done, err := s.alone(ctx, r.Mid)
 	if err != nil {
 		return err

@@ -48,9 +48,18 @@ func newRight(right uint64) uint64 {
 	return right
 }
 
-// allowed finds a medium with which the session may do what is wanted. To those
-// who may not even know of it, it does not exist.
+// allowed finds a medium with which the session may do what is wanted now.
 func (s *Service) allowed(ctx context.Context, x *session, mid string, want uint64) (*record, error) {
+	r, err := s.entitled(ctx, x, mid, want)
+	if err == nil && r.Importing && want&mimei.RightWrite != 0 {
+		return nil, fail(mimei.ErrConflict, `cur of medium %s is a part of an import; if that has broken off, do it again, or MMDelVers "cur"`, mid)
+	}
+	return r, err
+}
+
+// entitled finds a medium on which the session has the rights that are wanted. To those
+// who may not even know of it, it does not exist.
+func (s *Service) entitled(ctx context.Context, x *session, mid string, want uint64) (*record, error) {
 	r, err := s.record(ctx, mid)
 	if errors.Is(err, mimei.ErrNotExist) || err == nil && r.Name != "" {
 		r, err = s.adopt(ctx, x, mid, r)

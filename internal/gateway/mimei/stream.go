@@ -48,9 +48,10 @@ const (
 )
 
 const (
-	maxItem    = 1 << 20       // bytes of an item's head
-	maxPayload = maxValue + 64 // of its data
-	pageBytes  = 1 << 20       // after which a new item begins
+	maxItem     = 16 << 20                           // bytes of an item's head, the first of which has all references
+	maxPayload  = pageBytes + maxKey + maxValue + 64 // of its data
+	pageBytes   = 1 << 20                            // after which a new item begins
+	maxElements = pageBytes/4 + 2                    // of an item, since each counts with its length
 )
 
 // item is the head of an item, and its data.
@@ -98,6 +99,9 @@ func appendItem(b []byte, i *item) ([]byte, error) {
 	head, err := json.Marshal(i)
 	if err != nil {
 		return b, err
+	}
+	if len(head) > maxItem {
+		return b, fail(mimei.ErrTooLarge, "the references take %d bytes; an export carries %d", len(head), maxItem)
 	}
 	b = binary.BigEndian.AppendUint32(b, uint32(len(head)))
 	b = binary.BigEndian.AppendUint32(b, uint32(len(i.data)))
@@ -195,6 +199,9 @@ func unpacked(b []byte) (list [][]byte, err error) {
 	for len(b) > 0 {
 		if len(b) < 4 || uint64(binary.BigEndian.Uint32(b)) > uint64(len(b)-4) {
 			return nil, fmt.Errorf("elements cut short: %w", atoll.ErrCorrupt)
+		}
+		if len(list) == maxElements {
+			return nil, fmt.Errorf("more than %d elements: %w", maxElements, atoll.ErrCorrupt)
 		}
 		n := binary.BigEndian.Uint32(b)
 		list, b = append(list, b[4:4+n:4+n]), b[4+n:]

@@ -178,11 +178,14 @@ func (c calls) fetch(ctx context.Context, x *session, mid, ver string, src *sour
 	want := theirs[i]
 	base := ""
 	if r, err := c.s.record(ctx, mid); err == nil {
+		if err := c.s.mayImport(ctx, x, mid); err != nil {
+			return "", err
+		}
 		h, err := c.s.history(ctx, r)
 		if err != nil {
 			return "", err
 		}
-		if slices.ContainsFunc(h.Versions, func(v Version) bool { return want.ID != "" && v.Props[propID] == want.ID }) {
+		if !r.Importing && slices.ContainsFunc(h.Versions, func(v Version) bool { return want.ID != "" && v.Props[propID] == want.ID }) {
 			return want.Ver, nil
 		}
 		base = common(theirs, h.Versions, want.Ver)
@@ -191,6 +194,11 @@ func (c calls) fetch(ctx context.Context, x *session, mid, ver string, src *sour
 	if err != nil {
 		return "", told(src, err)
 	}
+	return c.download(ctx, x, mid, src, there, out)
+}
+
+// download imports the export of a medium that a handle at another cluster has.
+func (c calls) download(ctx context.Context, x *session, mid string, src *source, there *mimei.Client, out string) (string, error) {
 	id, err := c.s.temporary(ctx, x)
 	if err != nil {
 		return "", err
@@ -213,12 +221,9 @@ func (c calls) fetch(ctx context.Context, x *session, mid, ver string, src *sour
 		}
 		pos += int64(len(p))
 	}
-	got, err := c.MMImport(ctx, id)
+	got, err := c.bring(ctx, id, mid)
 	if err != nil {
 		return "", err
-	}
-	if got.Mid != mid {
-		return "", fail(mimei.ErrIntegrity, "%s sent medium %s for %s", src.From, got.Mid, mid)
 	}
 	return got.Ver, nil
 }
@@ -298,12 +303,25 @@ func (s *Service) follow(ctx context.Context, period time.Duration) {
 			s.log.WarnContext(ctx, "media of other clusters not fetched; trying again later", "err", err)
 		}
 		for mid, src := range all {
-			x := &session{uid: src.Uid, name: src.User, handles: map[string]*handle{}}
-			limit, cancel := context.WithTimeout(ctx, slowTimeout)
-			if _, err := (calls{s}).fetch(limit, x, mid, "last", src); err != nil && ctx.Err() == nil {
+			if err := s.refresh(ctx, mid, src); err != nil && ctx.Err() == nil {
 				s.log.WarnContext(ctx, "medium of another cluster not fetched; trying again later", "mid", mid, "from", src.From, "err", err)
 			}
-			cancel()
 		}
 	}
+}
+
+// refresh fetches a medium again, with the rights that who asked for it has now.
+func (s *Service) refresh(ctx context.Context, mid string, src *source) error {
+	ctx, cancel := context.WithTimeout(ctx, slowTimeout)
+	defer cancel()
+	u, err := s.backend.User(ctx, src.User)
+	if err != nil {
+		return err
+	}
+	x := &session{uid: src.Uid, name: u.Name, admin: u.Admin, user: u, handles: map[string]*handle{}}
+	if err := s.allowedSync(ctx, x); err != nil {
+		return err
+	}
+	_, err = calls{s}.fetch(ctx, x, mid, "last", src)
+	return err
 }

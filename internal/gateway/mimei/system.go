@@ -59,7 +59,7 @@ type record struct {
 	// right, and Restoring one that it is being made of, or was when we crashed.
 	Parent    uint64 `json:"parent"`
 	Restoring uint64 `json:"restoring"`
-	// Importing says that cur is a part of what is being imported.
+	// Importing says that cur is a part of what is being imported, or was when we crashed.
 	Importing bool `json:"importing"`
 	// Trashing is the id of the medium that MMDelete last began to move to the trash.
 	Trashing string `json:"trashing"`

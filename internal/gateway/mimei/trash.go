@@ -60,6 +60,9 @@ func (c calls) MMDelete(ctx context.Context, sid, mid string, opt ...string) err
 		if err != nil {
 			return err
 		}
+		if _, err := tx.HDel(keyFollow, []byte(r.Mid)); err != nil { // or it would be back in an hour
+			return err
+		}
 		return move(tx, keyMedia, r.Mid, keyTrash, r.Mid+":"+r.Trashing)
 	})
 }

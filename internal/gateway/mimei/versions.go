@@ -194,7 +194,7 @@ func (s *Service) take(ctx context.Context, h history, memo string, number int64
 		return Version{}, err
 	}
 	_, err = s.change(ctx, h.r.Mid, func(tx *db.Tx, r *record) error {
-		r.Last, r.Parent = max(r.Last, number), v.Number
+		r.Last, r.Parent, r.Importing = max(r.Last, number), v.Number, false
 		if clearRefs {
 			tx.Del(db.Hash, keyRefs(r.Mid))
 		}
@@ -250,7 +250,10 @@ func (c calls) MMRestore(ctx context.Context, sid, mid, ver string, opt ...strin
 			return err
 		}
 	}
-	return c.s.restore(ctx, h.r.Mid, v.Number)
+	if err := c.s.restore(ctx, h.r.Mid, v.Number); err != nil || !h.r.Importing {
+		return err
+	}
+	return c.s.whole(ctx, h.r.Mid)
 }
 
 // restore makes a version the present state. That it is under way is written down
@@ -357,11 +360,16 @@ func (s *Service) drop(ctx context.Context, r *record, number uint64) error {
 }
 
 // discard makes cur the last version, or empty.
-func (s *Service) discard(ctx context.Context, h history) error {
+func (s *Service) discard(ctx context.Context, h history) (err error) {
 	if v := h.last(); v != nil {
-		return s.restore(ctx, h.r.Mid, v.Number)
+		err = s.restore(ctx, h.r.Mid, v.Number)
+	} else {
+		err = s.clear(ctx, h.r)
 	}
-	return s.clear(ctx, h.r)
+	if err != nil {
+		return err
+	}
+	return s.whole(ctx, h.r.Mid)
 }
 
 // clear makes cur empty.

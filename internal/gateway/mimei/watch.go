@@ -96,6 +96,9 @@ func (c calls) FSWatch(ctx context.Context, fsid string, seconds int) ([]string,
 		h.watched = v
 		h.mu.Unlock()
 		list, lost, err := v.news(limit)
+		if err == nil && len(list) > 0 { // the right may have ended meanwhile
+			err = c.s.mayUse(ctx, h, false)
+		}
 		switch {
 		case err != nil:
 			return nil, err
