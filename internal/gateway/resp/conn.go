@@ -42,6 +42,7 @@ type conn struct {
 	more   bool // there may be input
 	half   bool // the client has closed its side
 	closed bool
+	cut    bool // a part of the replies is missing
 	// leaving closes the connection when all replies are sent.
 	leaving bool
 	// fetched says that what the requests in the buffer need was read from the disk.
@@ -233,6 +234,10 @@ func (c *conn) leave() {
 
 // flush sends replies, as far as the client takes them.
 func (c *conn) flush() {
+	if c.cut {
+		c.close()
+		return
+	}
 	for !c.closed && c.sent < len(c.out) {
 		n, errno := sysWrite(c.fd, c.out[c.sent:])
 		if errno == syscall.EAGAIN {

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	lua "github.com/yuin/gopher-lua"
-	"github.com/yuin/gopher-lua/parse"
 
 	"github.com/atollstore/atoll/internal/medium/db"
 )
@@ -110,11 +109,7 @@ func (r *scripts) read(c *conn, tx *db.Tx, text string) (*library, error) {
 	if !named(lib.name) {
 		return nil, fmt.Errorf("Library names can only contain letters, numbers, or underscores(_) and must be at least one character long")
 	}
-	chunk, err := parse.Parse(strings.NewReader("\n"+code), "user_function")
-	var proto *lua.FunctionProto
-	if err == nil {
-		proto, err = lua.Compile(chunk, "user_function")
-	}
+	proto, err := compile("\n"+code, "user_function")
 	if err != nil {
 		return nil, fmt.Errorf("Error compiling function: %s", strings.TrimSpace(err.Error()))
 	}

@@ -2,16 +2,55 @@ package resp
 
 import (
 	"bytes"
+	"errors"
+	"reflect"
 	"strconv"
 	"strings"
 
 	lua "github.com/yuin/gopher-lua"
+	"github.com/yuin/gopher-lua/parse"
 )
 
 // What scripts see of the world, and how values go in and out.
 
 // maxLuaDepth limits tables in tables.
 const maxLuaDepth = 100
+
+// maxSyntaxDepth limits what is inside one another in a text, where an expression counts three
+// times. The compiler calls itself for each, and a stack that is full ends the process.
+const maxSyntaxDepth = 10_000
+
+// compile makes a function of a text.
+func compile(code, name string) (*lua.FunctionProto, error) {
+	chunk, err := parse.Parse(strings.NewReader(code), name)
+	if err != nil {
+		return nil, err
+	}
+	if deeper(reflect.ValueOf(chunk), maxSyntaxDepth) {
+		return nil, errors.New("chunk has too many syntax levels")
+	}
+	return lua.Compile(chunk, name)
+}
+
+// deeper reports whether a tree has more than some levels.
+func deeper(v reflect.Value, levels int) (found bool) {
+	if levels == 0 {
+		return true
+	}
+	switch v.Kind() {
+	case reflect.Interface, reflect.Pointer:
+		found = deeper(v.Elem(), levels-1)
+	case reflect.Slice:
+		for i := 0; i < v.Len() && !found; i++ {
+			found = deeper(v.Index(i), levels-1)
+		}
+	case reflect.Struct:
+		for i := 0; i < v.NumField() && !found; i++ {
+			found = deeper(v.Field(i), levels-1)
+		}
+	}
+	return found
+}
 
 // open makes the machine.
 func (r *scripts) open() {
@@ -41,6 +80,8 @@ func (r *scripts) open() {
 		r.safe.RawSetString(name, l.GetGlobal(name))
 	}
 	r.safe.RawSetString("pcall", l.NewFunction(guarded(l.GetGlobal("pcall"))))
+	tables := l.GetGlobal(lua.TabLibName).(*lua.LTable)
+	tables.RawSetString("concat", l.NewFunction(joining(tables.RawGetString("concat").(*lua.LFunction).GFunction)))
 	text := l.GetGlobal(lua.StringLibName).(*lua.LTable)
 	text.RawSetString("rep", l.NewFunction(repeat))
 	text.RawSetString("__metatable", lua.LFalse) // it is that of all strings
@@ -100,6 +141,26 @@ func guarded(pcall lua.LValue) lua.LGFunction {
 	}
 }
 
+// fitting stops a function that is making a string when that has too many bytes.
+func fitting(l *lua.LState, n int) {
+	if n > scriptString {
+		l.RaiseError("resulting string too large")
+	}
+}
+
+// joining is table.concat, which looks at the size first.
+func joining(concat lua.LGFunction) lua.LGFunction {
+	return func(l *lua.LState) int {
+		t, sep, n := l.CheckTable(1), l.OptString(2, ""), 0
+		for i, last := max(1, l.OptInt(3, 1)), min(t.Len(), l.OptInt(4, t.Len())); i <= last; i++ {
+			s, _ := t.RawGetInt(i).(lua.LString)
+			n += len(s) + len(sep)
+		}
+		fitting(l, n)
+		return concat(l)
+	}
+}
+
 func repeat(l *lua.LState) int {
 	s, n := l.CheckString(1), l.CheckInt(2)
 	if n > 0 && len(s) > scriptString/n {
@@ -122,12 +183,13 @@ func (r *scripts) env(keys, args [][]byte) *lua.LTable {
 	}
 	env.RawSetString("_G", env)
 	load := l.NewFunction(func(l *lua.LState) int {
-		f, err := l.Load(strings.NewReader(l.CheckString(1)), l.OptString(2, "user_script"))
+		proto, err := compile(l.CheckString(1), l.OptString(2, "user_script"))
 		if err != nil {
 			l.Push(lua.LNil)
 			l.Push(lua.LString(err.Error()))
 			return 2
 		}
+		f := l.NewFunctionFromProto(proto)
 		f.Env = env
 		l.Push(f)
 		return 1
@@ -252,6 +314,9 @@ func luaReply(p []byte) (lua.LValue, []byte) {
 
 // luaValue answers with a value. resp3 says that the script has asked for version 3.
 func (c *conn) luaValue(v lua.LValue, resp3 bool, depth int) {
+	if c.flooded() { // tables may be in themselves
+		return
+	}
 	switch v := v.(type) {
 	case lua.LString:
 		c.text(string(v))

@@ -83,6 +83,7 @@ func listLen(t *lua.LTable) int {
 }
 
 func appendJSON(l *lua.LState, b []byte, v lua.LValue, depth int) []byte {
+	fitting(l, len(b))
 	if depth > 1000 {
 		l.RaiseError("Cannot serialise, excessive depth (%d)", depth)
 	}
@@ -295,6 +296,7 @@ func structPack(l *lua.LState) int {
 	var b []byte
 	at := 1
 	layout(l, l.CheckString(1), func(kind byte, size int, order binary.ByteOrder) {
+		fitting(l, len(b))
 		if kind == 'x' {
 			b = append(b, 0)
 			return
@@ -458,6 +460,7 @@ func appendSized(b []byte, n int, codes ...byte) []byte {
 }
 
 func appendPacked(l *lua.LState, b []byte, v lua.LValue, depth int) []byte {
+	fitting(l, len(b))
 	switch v := v.(type) {
 	case lua.LBool:
 		if v {

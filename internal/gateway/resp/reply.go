@@ -99,12 +99,27 @@ func (c *conn) head(kind byte, n int) {
 	c.out = append(strconv.AppendInt(append(c.out, kind), int64(n), 10), '\r', '\n')
 }
 
+// flooded reports whether more replies wait than a connection may have. Then they grow no
+// further, and it ends with the round: a short request can ask for any amount.
+func (c *conn) flooded() bool {
+	if len(c.out)-c.sent-outClose > c.parser.limit.bulk {
+		c.cut = true
+	}
+	return c.cut
+}
+
 func (c *conn) bulk(p []byte) {
+	if c.flooded() {
+		return
+	}
 	c.head('$', len(p))
 	c.out = append(append(c.out, p...), '\r', '\n')
 }
 
 func (c *conn) text(s string) {
+	if c.flooded() {
+		return
+	}
 	c.head('$', len(s))
 	c.out = append(append(c.out, s...), '\r', '\n')
 }

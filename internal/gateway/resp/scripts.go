@@ -12,7 +12,6 @@ import (
 	"time"
 
 	lua "github.com/yuin/gopher-lua"
-	"github.com/yuin/gopher-lua/parse"
 
 	"github.com/atollstore/atoll/internal/medium/db"
 )
@@ -100,11 +99,8 @@ func (r *scripts) load(text []byte) (*script, error) {
 		}
 		code = "\n" + rest
 	}
-	chunk, err := parse.Parse(strings.NewReader(code), "user_script")
-	if err == nil {
-		s.proto, err = lua.Compile(chunk, "user_script")
-	}
-	if err != nil {
+	var err error
+	if s.proto, err = compile(code, "user_script"); err != nil {
 		return nil, fmt.Errorf("Error compiling script (new function): user_script: %s", strings.TrimSpace(err.Error()))
 	}
 	if r.bytes += len(text) * 8; r.bytes > scriptsMemory {
@@ -374,10 +370,13 @@ func (r *scripts) command(l *lua.LState) lua.LValue {
 		return luaError("ERR Write commands are not allowed from read-only scripts.")
 	}
 	c := r.c
-	c.out, c.last = c.out[:0], cmd.name
+	c.out, c.cut, c.last = c.out[:0], false, cmd.name
 	if !c.full(cmd) {
 		r.tx.Next()
 		r.execute(cmd, a)
+	}
+	if c.cut {
+		return luaError("ERR the reply is too large")
 	}
 	v, _ := luaReply(c.out)
 	return v

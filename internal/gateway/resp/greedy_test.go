@@ -1,0 +1,49 @@
+package resp_test
+
+import (
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/gateway/resp"
+)
+
+// Who asks for a reply of 100 GB loses the connection, and others go on.
+func TestEndlessReply(t *testing.T) {
+	addr, _ := start(t, resp.Options{})
+	c := dial(t, addr)
+	c.want("+OK", "CONFIG", "SET", "proto-max-bulk-len", "1mb")
+	c.want(":1", "HSET", "h", "f", strings.Repeat("x", 1<<20))
+	c = dial(t, addr)
+	c.send("HRANDFIELD", "h", "-100000", "WITHVALUES")
+	if _, err := c.r.ReadByte(); err != io.EOF {
+		t.Errorf("the connection goes on: %v", err)
+	}
+	dial(t, addr).want(":1", "HLEN", "h")
+}
+
+// Scripts of a few bytes take neither all of the stack nor all memory.
+func TestGreedyScripts(t *testing.T) {
+	addr, _ := start(t, resp.Options{})
+	c := dial(t, addr)
+	c.want("+OK", "CONFIG", "SET", "lua-time-limit", "60000")
+	deep := "return " + strings.Repeat("#", 20_000) + "x"
+	const twice = "local s = ('x'):rep(2^26) "
+	for _, x := range []struct {
+		want string
+		args []string
+	}{
+		{"too many syntax levels", []string{"SCRIPT", "LOAD", deep}},
+		{"too many syntax levels", []string{"FUNCTION", "LOAD", "#!lua name=deep\n" + deep}},
+		{"too many syntax levels", []string{"EVAL", "return select(2, loadstring(ARGV[1]))", "0", deep}},
+		{"too large", []string{"EVAL", twice + "return #cmsgpack.pack({s, 1})", "0"}},
+		{"too large", []string{"EVAL", twice + "return #struct.pack('sb', s, 1)", "0"}},
+		{"too large", []string{"EVAL", twice + "return #table.concat({s, s})", "0"}},
+		{"too large", []string{"EVAL", "local t = {('x'):rep(2^20)} for i = 1, 7 do t = {t, t} end return #cjson.encode(t)", "0"}},
+	} {
+		// What is left for the collector counts as memory, too.
+		if reply := c.do(x.args...); !strings.Contains(reply, x.want) && !strings.Contains(reply, "used more than") {
+			t.Errorf("%.90q: %.90s", x.args, reply)
+		}
+	}
+}
