@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"slices"
 	"strconv"
 	"time"
@@ -85,15 +84,34 @@ func (h history) next() int64 {
 	return n + 1
 }
 
+// turn is taken by who changes the versions of a medium.
+type turn struct {
+	taken chan struct{}
+	users int // who have it or wait for it; guarded by Service.mu
+}
+
 // alone keeps others from changing the versions of a medium until done is called.
 func (s *Service) alone(ctx context.Context, mid string) (done func(), err error) {
-	h := fnv.New32a()
-	h.Write([]byte(mid))
-	turn := s.turns[h.Sum32()%uint32(len(s.turns))]
+	s.mu.Lock()
+	t := s.mu.turns[mid]
+	if t == nil {
+		t = &turn{taken: make(chan struct{}, 1)}
+		s.mu.turns[mid] = t
+	}
+	t.users++
+	s.mu.Unlock()
+	leave := func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if t.users--; t.users == 0 {
+			delete(s.mu.turns, mid)
+		}
+	}
 	select {
-	case turn <- struct{}{}:
-		return func() { <-turn }, nil
+	case t.taken <- struct{}{}:
+		return func() { <-t.taken; leave() }, nil
 	case <-ctx.Done():
+		leave()
 		return nil, fmt.Errorf("wait for other changes of versions: %w", atoll.ErrTimeout)
 	}
 }
@@ -176,7 +194,7 @@ func (s *Service) take(ctx context.Context, h history, memo string, number int64
 		return Version{}, err
 	}
 	_, err = s.change(ctx, h.r.Mid, func(tx *db.Tx, r *record) error {
-		r.Last, r.Parent = max(r.Last, number), v.Number
+		r.Last, r.Parent, r.Importing = max(r.Last, number), v.Number, false
 		if clearRefs {
 			tx.Del(db.Hash, keyRefs(r.Mid))
 		}
@@ -232,7 +250,10 @@ func (c calls) MMRestore(ctx context.Context, sid, mid, ver string, opt ...strin
 			return err
 		}
 	}
-	return c.s.restore(ctx, h.r.Mid, v.Number)
+	if err := c.s.restore(ctx, h.r.Mid, v.Number); err != nil || !h.r.Importing {
+		return err
+	}
+	return c.s.whole(ctx, h.r.Mid)
 }
 
 // restore makes a version the present state. That it is under way is written down
@@ -339,11 +360,16 @@ func (s *Service) drop(ctx context.Context, r *record, number uint64) error {
 }
 
 // discard makes cur the last version, or empty.
-func (s *Service) discard(ctx context.Context, h history) error {
+func (s *Service) discard(ctx context.Context, h history) (err error) {
 	if v := h.last(); v != nil {
-		return s.restore(ctx, h.r.Mid, v.Number)
+		err = s.restore(ctx, h.r.Mid, v.Number)
+	} else {
+		err = s.clear(ctx, h.r)
 	}
-	return s.clear(ctx, h.r)
+	if err != nil {
+		return err
+	}
+	return s.whole(ctx, h.r.Mid)
 }
 
 // clear makes cur empty.
