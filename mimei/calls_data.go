@@ -120,7 +120,7 @@ func (c *Client) GetLastSeq(mmsid string) (uint64, error) {
 // whether to repair are upstream's: what is damaged on disks is repaired from
 // other copies as it is read, and what else is wrong is told, not guessed.
 func (c *Client) CheckIntegrity(mmsid string, dataType uint8, key string, repair bool) error {
-	return tell(c, "CheckIntegrity", mmsid, dataType, key, repair)
+	return tell(c.slow(), "CheckIntegrity", mmsid, dataType, key, repair)
 }
 
 // Hset sets a field of a hash, and returns 1 if it is new, else 0.

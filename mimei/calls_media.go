@@ -15,7 +15,7 @@ func (c *Client) MiMeiFindProvs(sid, dhts, mid string, count int) ([]Provider, e
 // MMSum returns a digest of what a version has: the same for the same keys, values
 // and files, whatever their history. It reads everything.
 func (c *Client) MMSum(sid, mid, ver string, tp ...string) (string, error) {
-	return ask[string](c, "MMSum", flat(tp, sid, mid, ver)...)
+	return ask[string](c.slow(), "MMSum", flat(tp, sid, mid, ver)...)
 }
 
 // MMCreate makes a medium, and returns its id. The same user gets the same medium
@@ -70,7 +70,7 @@ func (c *Client) MMDelVers(sid, mid string, vers ...string) (int64, error) {
 
 // MMDiff lists the keys that differ between two versions; "cur" is one, too.
 func (c *Client) MMDiff(sid, mid, v1, v2 string) ([]Change, error) {
-	return ask[[]Change](c, "MMDiff", sid, mid, v1, v2)
+	return ask[[]Change](c.slow(), "MMDiff", sid, mid, v1, v2)
 }
 
 // MMClone makes a medium of the caller's that begins as a version of another, with

@@ -164,6 +164,9 @@ func (m *importer) run(ctx context.Context) error {
 	if _, err := m.s.change(ctx, mid, func(_ *db.Tx, r *record) error { r.Importing = true; return nil }); err != nil {
 		return err
 	}
+	if err := m.untouched(ctx, h); err != nil { // one has written while it was compared
+		return errors.Join(err, m.s.whole(context.WithoutCancel(ctx), mid))
+	}
 	err = m.fill(ctx, h, base)
 	if err == nil {
 		err = m.keep(ctx, number)

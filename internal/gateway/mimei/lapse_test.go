@@ -99,6 +99,49 @@ func TestRightsLapse(t *testing.T) {
 	p.refused(mimei.ErrRight, "MFOpenByPath", anna, "mmroot", "/a", 2)
 }
 
+// A medium that other doors rename or delete keeps its Mac files, and holds up nothing.
+func TestRecordsFollowNames(t *testing.T) {
+	p := start(t)
+	a, ctx, root := p.control(), t.Context(), p.root()
+	anna, _ := p.user("anna")
+	create := func() {
+		p.must(a.Volumes.CreateVolume(ctx, connect.NewRequest(&atollv1.CreateVolumeRequest{Name: "shop", Kind: "db", Owner: "anna"})))
+	}
+	rename := func(from, to string) {
+		p.must(a.Names.Rename(ctx, connect.NewRequest(&atollv1.RenameRequest{From: from, To: to})))
+	}
+	create()
+	f := p.text("MFOpenTempFile", anna)
+	p.do("MFSetData", f, "contents", 0)
+	mac := p.text("MFTemp2MacFile", f, "shop")
+	rename("shop", "old")
+	create()
+	p.is(map[string]any{}, "MMGetRef", anna, "shop")
+	p.is(int64(0), "MMClean", root, 0)
+
+	mid := p.text("MMCreate", anna, "", "", "x", 2, 0)
+	p.is(int64(1), "MMAddRef", anna, "shop", mid)
+	rename("shop", "second")
+	p.refused(mimei.ErrNotExist, "MMDelete", anna, "shop")
+	p.do("MMDelete", anna, mid)
+
+	rename("old", "shop")
+	p.is(map[string]any{mac: int64(1)}, "MMGetRef", anna, "shop")
+	p.is([]byte("contents"), "MFGetData", p.text("MFOpenMacFile", anna, "shop", mac), 0, -1)
+}
+
+// A browser is led on also when the name of a medium has a slash.
+func TestTicketOfName(t *testing.T) {
+	p := start(t)
+	root := p.root().(string)
+	p.must(p.control().Volumes.CreateVolume(t.Context(), connect.NewRequest(&atollv1.CreateVolumeRequest{Name: "team/docs", Kind: "fs"})))
+	p.do("FSMkDir", root, "team/docs", "/d")
+	p.do("MFSetData", p.text("MFOpenByPath", root, "team/docs", "/d/index.html", 0x42), "page", 0)
+	if g := p.browse("GET", "/mm/team%2Fdocs/d?sid="+root, "", "Accept", "text/html"); g.text != "page" {
+		t.Errorf("%v: %s, %s", g.Request.URL, g.Status, g.text)
+	}
+}
+
 // Sessions and passports end with the user, the password or the office.
 func TestUsersLapse(t *testing.T) {
 	p := start(t)

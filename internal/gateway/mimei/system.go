@@ -290,15 +290,21 @@ func (s *Service) adopt(ctx context.Context, x *session, name string, old *recor
 		return nil, missing
 	}
 	m, err := s.backend.Find(ctx, name)
-	switch {
-	case errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid):
-		return nil, missing
-	case err != nil:
+	gone := errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid)
+	if err != nil && !gone {
 		return nil, err
-	case old != nil && old.is(m) && old.Owner == m.Owner:
-		return old, nil
-	case m.Owner != x.name && !x.admin:
+	}
+	if old != nil && (gone && old.ID != "" || !gone && !old.is(m)) {
+		if old, err = s.putAside(ctx, old); err != nil {
+			return nil, err
+		}
+	}
+	kept := old != nil && old.is(m) && old.Owner == m.Owner
+	switch {
+	case gone || !kept && m.Owner != x.name && !x.admin:
 		return nil, missing
+	case kept && old.ID != "":
+		return old, nil
 	}
 	uid, err := s.uid(ctx, m.Owner)
 	if err != nil {
@@ -308,18 +314,17 @@ func (s *Service) adopt(ctx context.Context, x *session, name string, old *recor
 	if m.Kind == KindFS {
 		r.Type = mimei.FileSystem
 	}
-	if old != nil && !old.is(m) {
-		s.closeAll(ctx, name) // they are of the other medium
-	}
 	err = s.note(ctx, func(tx *db.Tx) error {
 		switch old, err := load(tx, name); {
-		case err != nil && !errors.Is(err, mimei.ErrNotExist):
-			return err
-		case err != nil || !old.is(m):
+		case errors.Is(err, mimei.ErrNotExist):
 			tx.Del(db.Hash, keyRefs(name))
 			tx.Del(db.Hash, keyVers(name))
-		case old.Owner == m.Owner:
-			r = old // another was quicker
+		case err != nil:
+			return err
+		case !old.is(m):
+			return fail(mimei.ErrConflict, "the name %q is passing to another medium just now; call again", shorten(name))
+		case old.Owner == m.Owner: // another was quicker, or it is one of the first
+			r, old.ID = old, m.ID
 		default:
 			r.Created, r.Last, r.Parent, r.Restoring = old.Created, old.Last, old.Parent, old.Restoring
 		}

@@ -57,7 +57,9 @@ func (c calls) MMDelete(ctx context.Context, sid, mid string, opt ...string) err
 	defer c.s.forget(r.Mid)
 	return c.s.note(ctx, func(tx *db.Tx) error {
 		r, err := load(tx, r.Mid)
-		if err != nil {
+		if errors.Is(err, mimei.ErrNotExist) {
+			return nil // putAside was quicker
+		} else if err != nil {
 			return err
 		}
 		if _, err := tx.HDel(keyFollow, []byte(r.Mid)); err != nil { // or it would be back in an hour
@@ -65,6 +67,25 @@ func (c calls) MMDelete(ctx context.Context, sid, mid string, opt ...string) err
 		}
 		return move(tx, keyMedia, r.Mid, keyTrash, r.Mid+":"+r.Trashing)
 	})
+}
+
+// putAside treats the record of a medium that another door has deleted or renamed as MMDelete
+// would. It returns that of the medium which has the name now, nil if there is none.
+func (s *Service) putAside(ctx context.Context, r *record) (*record, error) {
+	s.closeAll(ctx, r.Mid)
+	err := s.note(ctx, func(tx *db.Tx) error {
+		if now, err := load(tx, r.Mid); err != nil || now.ID != r.ID {
+			return err // another was quicker
+		}
+		return move(tx, keyMedia, r.Mid, keyTrash, r.Mid+":"+r.ID)
+	})
+	if s.forget(r.Mid); err == nil || errors.Is(err, mimei.ErrNotExist) {
+		r, err = s.record(ctx, r.Mid)
+	}
+	if errors.Is(err, mimei.ErrNotExist) {
+		return nil, nil
+	}
+	return r, err
 }
 
 // move moves a record with its references from one key and name to others.

@@ -142,14 +142,14 @@ func (s *Service) serveMedium(w http.ResponseWriter, r *http.Request) {
 		refuse(w, err)
 	case secret && strings.Contains(r.Header.Get("Accept"), "text/html"):
 		query.Del("sid")
-		to := url.URL{Path: "/mm/" + s.ticket(sid, mid) + "@" + mid + strings.TrimSuffix(":"+ver, ":") + path, RawQuery: query.Encode()}
-		http.Redirect(w, r, to.String(), http.StatusFound)
+		where := url.PathEscape(s.ticket(sid, mid) + "@" + mid + strings.TrimSuffix(":"+ver, ":")) // names may have slashes
+		http.Redirect(w, r, "/mm/"+where+(&url.URL{Path: path, RawQuery: query.Encode()}).String(), http.StatusFound)
 	case !i.FIsDir && secret:
 		s.serveHandle(w, r, id, withoutScripts)
 	case !i.FIsDir:
 		s.serveHandle(w, r, id, withScripts)
 	case !strings.HasSuffix(r.URL.Path, "/"):
-		http.Redirect(w, r, (&url.URL{Path: r.URL.Path + "/", RawQuery: r.URL.RawQuery}).String(), http.StatusMovedPermanently)
+		http.Redirect(w, r, (&url.URL{Path: r.URL.Path + "/", RawPath: r.URL.EscapedPath() + "/", RawQuery: r.URL.RawQuery}).String(), http.StatusMovedPermanently)
 	default:
 		s.serveDirectory(w, r, id, path)
 	}
