@@ -3,6 +3,7 @@ package resp_test
 import (
 	"context"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 
 // users starts a server at which everybody has databases of their own, and returns how to log in.
 func users(t *testing.T) func(name string) *client {
-	var s *shelf
+	var all atomic.Pointer[shelf]
 	addr, s := start(t, resp.Options{
 		Login: func(_ context.Context, user, _ string) (resp.User, error) {
 			return resp.User{Name: user, Admin: user == "root"}, nil
@@ -20,8 +21,9 @@ func users(t *testing.T) func(name string) *client {
 			if resp.Numbered(name) {
 				name = user + "/" + name
 			}
-			return s.open(ctx, user, name, create)
+			return all.Load().open(ctx, user, name, create)
 		}})
+	all.Store(s)
 	return func(name string) *client {
 		c := dial(t, addr)
 		c.want("+OK", "AUTH", name, "secret")
