@@ -12,6 +12,7 @@ suites=$(cd "$suites" && pwd)
 source=$(cd "$(dirname "$0")/.." && pwd)
 atoll=$source/bin/atoll
 dir=$(mktemp -d)
+chmod 755 "$dir" # some suites work as other users
 export ATOLL_RUNTIME_DIR=$dir/run ATOLL_SERVER=unix:$dir/data/api.sock
 mkdir -m 700 "$dir/run"
 mkdir "$dir/mount" "$dir/test" "$dir/scratch" "$dir/bin"
@@ -79,7 +80,6 @@ postgres() { # whatever is killed, what it acknowledged is there, and the sums a
   bin=$(printf '%s\n' /usr/lib/postgresql/*/bin | tail -1)
   as() { (cd "$at" && runuser -u postgres -- env PATH="$bin:$PATH" PGHOST="$at" PGDATABASE=postgres "$@"); }
   start() { as pg_ctl -w -t 120 -D "$data" -l "$at/log" -o "-k $at -c listen_addresses= -c shared_buffers=16MB" start; }
-  chmod 755 "$dir"
   install -d -o postgres "$data" "$at"
   cd "$dir" # the mount ends with its server
   as initdb -A trust -D "$data" && start && as pgbench -iq -s 5 || return 1
