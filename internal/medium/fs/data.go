@@ -473,7 +473,7 @@ func (d *dirtyList) wait(ctx context.Context, p *purse) error {
 	if d.ripe() {
 		d.wake()
 	}
-	for d.bytes.Load() > d.bytes.most() {
+	for d.bytes.Load() > d.most() {
 		if p.refused() {
 			return ErrNoSpace
 		}
@@ -481,7 +481,7 @@ func (d *dirtyList) wait(ctx context.Context, p *purse) error {
 		d.mu.Lock()
 		c := d.room
 		d.mu.Unlock()
-		if d.bytes.Load() <= d.bytes.most() {
+		if d.bytes.Load() <= d.most() {
 			return nil
 		}
 		select {

@@ -19,8 +19,9 @@ const (
 	// jobBytes and jobInodes bound what one of them writes at once.
 	jobBytes  = 16 << 20
 	jobInodes = 256
-	// ripeBytes are enough to keep the disks busy while more is coming.
-	ripeBytes = 8 << 20
+	// dirtyMost bounds the data of a file system in memory. It is enough to keep the disks busy;
+	// more would not lie in huge pages, which they take faster, and make backups wait longer.
+	dirtyMost = 32 << 20
 	// parallelWrites is how many writes of a job are on their way at once.
 	parallelWrites = 16
 	// smallWrite is up to what size pieces are written together, at most
@@ -71,9 +72,12 @@ func (d *dirtyList) wake() {
 	}
 }
 
+// most returns how many bytes may be in memory.
+func (d *dirtyList) most() int64 { return min(d.bytes.most(), dirtyMost) }
+
 // ripe reports whether so much of what may be in memory is there that it is to be written
 // whatever its age.
-func (d *dirtyList) ripe() bool { return d.bytes.Load() > min(d.bytes.most()/4, ripeBytes) }
+func (d *dirtyList) ripe() bool { return d.bytes.Load() > d.most()/4 }
 
 // eased tells writers that wait that there may be room.
 func (d *dirtyList) eased() {
