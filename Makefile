@@ -6,7 +6,7 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X main.version=$(VERSION)
 export CGO_ENABLED ?= 0
 
-.PHONY: build demo test compile race chaos suites suites-redis lint bench bench-files generate packages man clean
+.PHONY: build demo test test-short test-long compile compile-race race fuzz docs chaos suites suites-redis lint bench bench-files generate packages man clean
 
 build:            ## the static binary, bin/atoll
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/atoll ./cmd/atoll
@@ -17,19 +17,36 @@ demo: build       ## the main job end to end on real data; needs no root
 packages:         ## Debian packages that the tests use (needs root)
 	@bash scripts/packages.sh
 
-test:             ## every test
+test:             ## the tests, but for the longest
 	@$(MAKE) --no-print-directory -j 2 packages compile
-	@bash scripts/test.sh
+	@GO=$(GO) bash scripts/test.sh
+
+test-short:       ## the quick tests; installs nothing
+	@GO=$(GO) bash scripts/test.sh short
+
+test-long: packages ## every test at its full size
+	@GO=$(GO) bash scripts/test.sh long
 
 compile:          # what the tests need, while packages are installed; "build" shares nothing with them
-	$(GO) build ./...
+	GOGC=400 $(GO) build ./...
+	@GO=$(GO) bash scripts/release.sh >/dev/null || [ $$? = 3 ]
 
-race:             ## the unit tests under the race detector
-	CGO_ENABLED=1 ATOLL_SIM_SEEDS=20 $(GO) test -race -short -timeout 30m ./...
+compile-race:     # what "race" links
+	@GOGC=400 CGO_ENABLED=1 $(GO) list -race -test -export . ./cbd ./cmd/... ./internal/... ./mimei >/dev/null
+
+race: compile-race ## the quick tests under the race detector (needs a C compiler)
+	@GO=$(GO) bash scripts/test.sh race
+
+fuzz:             ## every fuzz target (or those matching FUZZ) for FUZZ_TIME, default 20s
+	@GO=$(GO) bash scripts/fuzz.sh
+
+docs:             ## write the generated pages of the manual again
+	$(GO) test -vet=off -run 'TestFormatsDoc|TestReferences' . ./cmd/atoll -rewrite
 
 # CHAOS_SEED=… draws the same faults again; CHAOS_FAULT="kill the owner" begins
 # every round with that one; CHAOS_DISK=/mnt/x puts the data there and not on
-# tmpfs; CHAOS_LOGS=/tmp/x keeps the servers' logs there, of CHAOS_LOG_LEVEL.
+# tmpfs; CHAOS_LOGS=/tmp/x keeps the servers' logs there, of CHAOS_LOG_LEVEL;
+# CHAOS_PROGRAM=/path/to/atoll tests that binary instead of this tree.
 CHAOS_TIME ?= 1h
 chaos: packages   ## break a cluster in network namespaces for CHAOS_TIME (needs root)
 	CHAOS_TIME=$(CHAOS_TIME) $(GO) test -count=1 -timeout 0 -v -run TestLong ./e2e/chaos
@@ -40,10 +57,8 @@ suites: build     ## pjdfstest, xfstests, LTP, PostgreSQL and a build by Go on a
 suites-redis:     ## Redis's own tests, from Debian's source package or the folder ATOLL_REDIS_SOURCE
 	@GO=$(GO) bash scripts/suites-redis.sh
 
-lint:             ## gofmt, go vet, staticcheck
-	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "gofmt would change:"; echo "$$out"; exit 1; fi
-	$(GO) vet ./...
-	$(GO) tool staticcheck ./...
+lint:             ## linters and type checkers, on the files added since the release
+	@GOGC=400 GO=$(GO) bash scripts/lint.sh
 
 bench: build      ## speed and memory, with the bare disk in the same run
 	$(GO) run ./bench

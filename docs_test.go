@@ -12,7 +12,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write generated documents anew")
 
-// formats lists where the formats are drawn, in the order of docs/formats.md.
+// formats lists where the formats are drawn, in the order of docs/internals/formats.md.
 var formats = []struct{ title, file string }{
 	{"Segments: batches and records", "internal/segment/format.go"},
 	{"Segments: footers", "internal/segment/footer.go"},
@@ -34,18 +34,19 @@ var formats = []struct{ title, file string }{
 	{"MiMei: exports of media", "internal/gateway/mimei/stream.go"},
 	{"Wire: frames between members", "internal/wire/format.go"},
 	{"NBD: memory shared with clients", "internal/gateway/nbd/shared.go"},
+	{"NBD: attachments", "internal/gateway/nbd/attachment.go"},
 	{"Catalog: keys and values", "internal/catalog/format.go"},
 	{"Catalog: backups", "internal/catalog/backup.go"},
 }
 
-const formatsHead = `# Formats
+const formatsHead = `<!-- Generated from the code by "make docs". Do not edit. -->
 
-What Atoll writes to disks, wire and catalog. Every format carries a magic or a
-kind, a version and checksums; golden files in the packages' testdata must be
-readable for ever, and every decoder is fuzzed. An older version is read or
-refused with a message that says so; nothing is rewritten in place.
+# Formats
 
-This file is made from the drawings in the code: go test -run TestFormatsDoc -rewrite .
+What Atoll writes to disks, to the network and to the catalog. Every format has a
+magic number or kind, a version and checksums. The golden files in the packages'
+testdata must stay readable, and every decoder is fuzzed. An older version is read,
+or refused with a message that says so; nothing is rewritten in place.
 
 Locations in a log (64 bits): ordinal of the segment (32), block in the segment
 (16), check bits (16: CRC32C of the block, folded, mixed with medium and key).
@@ -73,7 +74,7 @@ func TestFormatsDoc(t *testing.T) {
 			t.Errorf("%s draws no format", f.file)
 		}
 	}
-	const path = "docs/formats.md"
+	const path = "docs/internals/formats.md"
 	if *rewrite {
 		if err := os.WriteFile(path, []byte(b.String()), 0o644); err != nil {
 			t.Fatal(err)
@@ -84,7 +85,7 @@ func TestFormatsDoc(t *testing.T) {
 		t.Fatal(err)
 	}
 	if string(have) != b.String() {
-		t.Errorf("%s is not what the code says; run: go test -run TestFormatsDoc -rewrite .", path)
+		t.Errorf(`%s is stale; run "make docs"`, path)
 	}
 }
 

@@ -9,10 +9,10 @@ import (
 	"testing"
 )
 
-// Every incident of others that docs/reliability.md lists is held by a test that
+// Every incident of others that docs/internals/reliability.md lists is held by a test that
 // there is, or by a reason.
 func TestIncidents(t *testing.T) {
-	text, err := os.ReadFile("docs/reliability.md")
+	text, err := os.ReadFile("docs/internals/reliability.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,7 +3,9 @@ package atoll_test
 import (
 	"encoding/json"
 	"io"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -11,16 +13,19 @@ import (
 // layers gives every package its level; a package imports only lower ones. A
 // new package does not pass until it has a line here.
 var layers = map[string]int{
-	"internal/atoll": 1,
+	"internal/atoll": 0,
+	"internal/host":  1,
 	"python":         1, // the embedded module
 	"web":            1, // the console
 
-	"internal/host":  2,
-	"internal/pki":   2,
-	"internal/qos":   2,
-	"internal/value": 2,
+	"internal/budget": 2,
+	"internal/kv":     2,
+	"internal/pki":    2,
+	"internal/qos":    2,
+	"internal/value":  2,
 
 	"internal/rbdstream": 2,
+	"internal/replay":    2,
 
 	"internal/segment": 3,
 	"internal/wire":    3,
@@ -46,7 +51,7 @@ var layers = map[string]int{
 	"internal/api/atollv1":                1, // generated
 	"internal/api/atollv1/atollv1connect": 2,
 
-	"internal/gateway/curve": 8,
+	"internal/gateway/curve": 9,
 	"internal/sim":           8,
 
 	"internal/gateway/fuse":  9,
@@ -55,40 +60,65 @@ var layers = map[string]int{
 	"internal/gateway/mimei": 10,
 	"mimei":                  9, // its client for Go
 
-	"internal/transfer": 8,
-	".":                 8, // the client for Go
-	"cbd":               8,
+	"internal/cli/client": 8,
+	"internal/transfer":   8,
+	"internal/attach":     8,
+	".":                   8, // the client for Go
+	"cbd":                 8,
 
-	"internal/server": 11,
+	// The parts of a server.
+	"internal/listen":         8,
+	"internal/auth":           8,
+	"internal/settings":       8,
+	"internal/member":         9,
+	"internal/mediaset":       9,
+	"internal/disks":          10,
+	"internal/route":          10,
+	"internal/health":         11,
+	"internal/maintenance":    11,
+	"internal/frontend":       11,
+	"internal/service":        12,
+	"internal/frontend/nbd":   13,
+	"internal/frontend/redis": 13,
+	"internal/frontend/mimei": 13,
+	"internal/frontend/files": 13,
+	"internal/frontend/curve": 13,
 
-	"bench":        12,
-	"bench/files":  12,
-	"internal/cli": 12,
+	"internal/server": 14,
 
-	"internal/demo": 13,
+	"bench":        15,
+	"bench/files":  15,
+	"internal/cli": 15,
 
-	"cmd/atoll": 14,
+	"internal/demo":      16,
+	"internal/cli/rbd":   16,
+	"internal/cli/curve": 16,
 
-	"e2e":       15, // tests only
-	"e2e/chaos": 15,
-	"e2e/curve": 15,
-	"e2e/guest": 15,
-	"e2e/rbd":   15,
+	"cmd/atoll": 17,
+
+	"e2e":          18, // tests only
+	"e2e/chaos":    18,
+	"e2e/curve":    18,
+	"e2e/gateways": 18,
+	"e2e/guest":    18,
+	"e2e/rbd":      18,
 }
 
 // foreign says which package may import a large dependency: each foreign thing
 // has one owner.
 var foreign = map[string][]string{
-	"go.etcd.io/etcd":               {"internal/catalog"},
+	"go.etcd.io/etcd":               {"internal/kv"},
 	"github.com/cockroachdb/pebble": {"internal/medium/pebblefs", "internal/medium/fs", "internal/medium/db"},
 	"github.com/hanwen/go-fuse":     {"internal/gateway/blockdev", "internal/gateway/fuse", "bench/files"},
-	"github.com/spf13/cobra":        {"internal/cli", "cmd/atoll"},
+	"github.com/spf13/cobra":        {"internal/cli", "internal/cli/client", "internal/cli/rbd", "internal/cli/curve", "cmd/atoll"},
 }
 
 type goPackage struct {
 	ImportPath string
 	Imports    []string
 	Doc        string
+	Dir        string
+	GoFiles    []string
 }
 
 const module = "github.com/atollstore/atoll/"
@@ -96,7 +126,7 @@ const module = "github.com/atollstore/atoll/"
 // packages lists the packages of this module.
 func packages(t *testing.T) []goPackage {
 	t.Helper()
-	out, err := exec.Command("go", "list", "-json=ImportPath,Imports,Doc", "./...").Output()
+	out, err := exec.Command("go", "list", "-json=ImportPath,Imports,Doc,Dir,GoFiles", "./...").Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
@@ -141,6 +171,28 @@ func TestImportsPointDown(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// internal/server only configures, starts and stops its parts. Their levels keep them from
+// importing it; this keeps their work out of it.
+func TestServerStaysSmall(t *testing.T) {
+	const most = 3000
+	lines := 0
+	for _, p := range packages(t) {
+		if inModule(p.ImportPath) != "internal/server" {
+			continue
+		}
+		for _, name := range p.GoFiles {
+			text, err := os.ReadFile(filepath.Join(p.Dir, name))
+			if err != nil {
+				t.Fatal(err)
+			}
+			lines += strings.Count(string(text), "\n")
+		}
+	}
+	if lines == 0 || lines > most {
+		t.Errorf("internal/server has %d lines outside its tests, want 1 to %d", lines, most)
 	}
 }
 

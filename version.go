@@ -82,7 +82,7 @@ func (c *Client) BackupGroup(ctx context.Context, volumes []string, name string,
 		return nil, err
 	}
 	if len(resp.Msg.Versions) != len(volumes) {
-		return nil, fmt.Errorf("backup of %q: the server tells of %d versions: %w", volumes, len(resp.Msg.Versions), ErrInvalid)
+		return nil, fmt.Errorf("backup of %q: the server returned %d versions: %w", volumes, len(resp.Msg.Versions), ErrInvalid)
 	}
 	all := make([]Version, len(volumes))
 	for i, v := range resp.Msg.Versions {

@@ -45,6 +45,8 @@ var scenarios = []scenario{
 	{"mimei", (*versionsBench).mimei},
 	{"keys", (*versionsBench).keys},
 	{"tree", (*versionsBench).tree},
+	{"memory usual", (*versionsBench).memoryUsual},
+	{"memory tenfold", (*versionsBench).memoryTenfold},
 }
 
 // measureVersions runs the scenarios that only names and prints the table. Data

@@ -84,7 +84,7 @@ func (f *file) connection(ctx context.Context) (*nbd.Pool, error) {
 	if pool != nil {
 		return pool, nil
 	}
-	err := errors.New("the server tells no address")
+	err := errors.New("the server reported no address")
 	for _, u := range urls {
 		if pool, err = nbd.Open(ctx, u, connections, nbd.DialOptions{TLS: f.s.c.dataTLS}); err == nil {
 			break

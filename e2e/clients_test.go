@@ -123,7 +123,7 @@ func TestImportExport(t *testing.T) {
 	if got, was := allocated(t, dst), allocated(t, src); got > was+1<<20 {
 		t.Errorf("the export takes %d bytes, the image %d", got, was)
 	}
-	if r := s.try("volume", "export", "a", dst); r.code != 4 || !strings.Contains(r.err, "there already") {
+	if r := s.try("volume", "export", "a", dst); r.code != 4 || !strings.Contains(r.err, "already exists") {
 		t.Errorf("export over a file: %+v", r)
 	}
 	if checksum(t, dst, size) != sum {

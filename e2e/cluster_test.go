@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -15,15 +16,21 @@ import (
 
 // cluster is several processes that are one cluster. The first has the catalog.
 type cluster struct {
-	t   *testing.T
-	all []*server
+	t       *testing.T
+	program string // that servers join with; empty for the one under test
+	nbd     bool   // whether they serve NBD on TCP
+	all     []*server
 }
 
 // join starts one more process with the roles.
 func (c *cluster) join(roles string, flags ...string) *server {
 	c.t.Helper()
 	flags = append([]string{"--roles", roles, "--host", fmt.Sprintf("host%d", len(c.all)+1)}, flags...)
-	s := newServer(c.t, append(flags, "--nbd", "none")...)
+	if !c.nbd {
+		flags = append(flags, "--nbd", "none")
+	}
+	s := newServer(c.t, flags...)
+	s.program = cmp.Or(c.program, s.program)
 	if strings.Contains(roles, "node") {
 		s.args = append(s.args, "--disk", s.dir+"/disk")
 	}

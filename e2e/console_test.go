@@ -48,11 +48,12 @@ func TestConsole(t *testing.T) {
 		address string
 		want    []string
 	}{
-		{login, []string{"Everything is well", "3 of 3 nodes up", "create volume: vm/disk1", "by root"}},
+		{login, []string{"Healthy", "3 of 3 nodes up", "create volume: vm/disk1", "by root"}},
 		{base + "#medium/vm%2Fdisk1", []string{"monday", "before the upgrade", "nbd+unix:///vm/disk1", "hold data", "changed since monday"}},
 		{base + "#files/photos%3A%2F", []string{"Ünïted &amp; co.txt", "5 B", "Download"}},
 		{base + "#nodes", []string{"Node 3", "controller, node, gateway"}},
-		{base + "#trash", []string{"old", "Put back"}},
+		{base + "#trash", []string{"old", "Restore"}},
+		{base + "#users", []string{"administrator", "Password…"}},
 		{base + "#settings", []string{"cluster is healthy", s.data}},
 		{base + "#medium/nothing", []string{"cannot be shown", "does not exist"}},
 	} {
@@ -66,7 +67,7 @@ func TestConsole(t *testing.T) {
 			missing = left
 		}
 	}
-	if page := look(login); !strings.Contains(page, "used already") {
+	if page := look(login); !strings.Contains(page, "already used") {
 		t.Errorf("the address works twice:\n%s", page)
 	}
 }

@@ -206,8 +206,14 @@ func filesystemCrash(t *testing.T, kind string) {
 		time.Sleep(time.Duration(300+rng.IntN(1500)) * time.Millisecond)
 		s.kill()
 		cancel()
+		old := filepath.Join("/sys/fs/xfs", filepath.Base(m.at.Device))
 		m.crash()
 		synced := <-done
+		// XFS refuses a second mount of one UUID, and a lazy unmount ends some time later.
+		eventually(t, "the old mount is gone", func() bool {
+			_, err := os.Stat(old)
+			return kind != "xfs" || err != nil
+		})
 		total += synced
 		s.start()
 		m.attach("--driver", "fuse", "--mount", m.dir) // replays the journal

@@ -23,7 +23,7 @@ func TestDemoTour(t *testing.T) {
 	if r.code != 0 {
 		t.Fatalf("exit code %d\n%s%s", r.code, r.out, r.err)
 	}
-	for _, want := range []string{"All ready", `SHA-256 [0-9a-f]{16}…: the same, byte for byte`, `longest stall \d+ ms, (no error|connections made again)`, "every segment has its three copies again"} {
+	for _, want := range []string{"All ready", `SHA-256 [0-9a-f]{16}…: the same, byte for byte`, `longest stall \d+ ms, (no error|reconnections)`, "every segment has three replicas again"} {
 		if !regexp.MustCompile(want).MatchString(r.out) {
 			t.Errorf("no %q in:\n%s", want, r.out)
 		}

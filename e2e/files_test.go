@@ -36,7 +36,7 @@ func TestFilesWithoutMount(t *testing.T) {
 		}
 	}
 	want(s.atoll("cp", src, "photos:/"), "3 files")
-	want(s.atoll("cp", src, "photos:/", "--verify"), "3 were there already")
+	want(s.atoll("cp", src, "photos:/", "--verify"), "3 already up to date")
 	want(s.atoll("fs", "ls", "photos:/pics", "-r"), "2024/b.jpg")
 	want(s.atoll("fs", "cat", "photos:/pics/*/*.txt"), "third")
 	want(s.atoll("fs", "du", "photos:/"), "14 MiB")

@@ -24,7 +24,7 @@ func TestFirstSteps(t *testing.T) {
 		t.Errorf("nodes: %+v", nodes)
 	}
 	out := s.atoll("volume", "create", "disk1", "1G")
-	if !strings.Contains(out, "disk1: 1 GiB, thin, 3 copies") || !strings.Contains(out, "nbd+unix:///disk1?socket=") {
+	if !strings.Contains(out, "disk1: 1 GiB, thin, 3 replicas") || !strings.Contains(out, "nbd+unix:///disk1?socket=") {
 		t.Errorf("create says %q", out)
 	}
 	need(t, "nbdinfo")

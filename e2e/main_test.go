@@ -189,18 +189,19 @@ func run(t *testing.T, name string, args ...string) string {
 
 // server is a running process of the program, and how to talk to it.
 type server struct {
-	t    *testing.T
-	dir  string // holds data, log and the home of its environment
-	data string
-	port int
-	nbd  string // TCP address, or "none"
-	args []string
-	env  []string
-	cmd  *exec.Cmd
-	done chan struct{} // closed when the process ended
-	wait error
-	took time.Duration // from the start to READY=1
-	log  *syncBuffer
+	t       *testing.T
+	program string // the binary of the server and of its commands
+	dir     string // holds data, log and the home of its environment
+	data    string
+	port    int
+	nbd     string // TCP address, or "none"
+	args    []string
+	env     []string
+	cmd     *exec.Cmd
+	done    chan struct{} // closed when the process ended
+	wait    error
+	took    time.Duration // from the start to READY=1
+	log     *syncBuffer
 }
 
 // syncBuffer collects output of a process.
@@ -235,7 +236,7 @@ func newServer(t *testing.T, args ...string) *server {
 	t.Helper()
 	dir := tempDir(t)
 	port := freePorts(t, 4)
-	s := &server{t: t, dir: dir, data: filepath.Join(dir, "d"), port: port, nbd: fmt.Sprintf("127.0.0.1:%d", port+3), log: &syncBuffer{}}
+	s := &server{t: t, program: atollPath, dir: dir, data: filepath.Join(dir, "d"), port: port, nbd: fmt.Sprintf("127.0.0.1:%d", port+3), log: &syncBuffer{}}
 	s.args = []string{"server", "--data", s.data, "--listen", s.api(), "--spare", "1"}
 	if !contains(args, "--nbd") {
 		s.args = append(s.args, "--nbd", s.nbd)
@@ -316,7 +317,7 @@ func (s *server) start() {
 // spawn starts the process and does not wait.
 func (s *server) spawn(env ...string) {
 	s.t.Helper()
-	s.cmd = exec.Command(atollPath, s.args...)
+	s.cmd = exec.Command(s.program, s.args...)
 	s.cmd.Env = append(append([]string{}, s.env...), env...)
 	s.cmd.Stdout, s.cmd.Stderr = s.log, s.log
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -371,7 +372,7 @@ func (s *server) socket() string { return "unix:" + filepath.Join(s.data, "api.s
 // try runs a command against the server.
 func (s *server) try(args ...string) result {
 	s.t.Helper()
-	return command(s.t, s.env, "", atollPath, append(args, "--server", s.socket())...)
+	return command(s.t, s.env, "", s.program, append(args, "--server", s.socket())...)
 }
 
 // atoll runs a command that must succeed and returns its standard output.

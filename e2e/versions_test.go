@@ -132,7 +132,7 @@ func TestVersions(t *testing.T) {
 	}
 	// Back, and back again.
 	r := s.try("volume", "restore", "disk1@monday")
-	if r.code != 0 || !strings.Contains(r.out, "disk1 is as it was in version monday") || !strings.Contains(r.err, "undo with: atoll volume restore disk1@") {
+	if r.code != 0 || !strings.Contains(r.out, "restored disk1 to version monday") || !strings.Contains(r.err, "undo with: atoll volume restore disk1@") {
 		t.Fatalf("restore: %+v", r)
 	}
 	s.same("after the restore", "disk1", "disk1@monday")

@@ -12,6 +12,6 @@
 //
 // When a call that changes something returns without an error, that is durable on
 // all copies; in a transaction, when Commit does. After ErrUnavailable it is not
-// known whether it was done. docs/mimei.md says what each call does and what
-// differs from upstream.
+// known whether it was done. docs/reference/mimei.md says what each call does, and
+// docs/migrate/mimei.md what differs from upstream.
 package mimei

@@ -5,7 +5,7 @@
 set -euo pipefail
 want=(iproute2 nftables nbdkit libnbd-bin python3-libnbd nbd-client fio qemu-utils e2fsprogs xfsprogs fuse3 jq
   qemu-system-x86 busybox-static linux-image-cloud-amd64 gcc libc6-dev curl
-  git sqlite3 postgresql chromium-headless-shell ceph-mon ceph-osd ceph-common redis-server redis-tools
+  git rsync sqlite3 postgresql chromium-headless-shell ceph-mon ceph-osd ceph-common redis-server redis-tools
   python3-redis nodejs node-redis)
 
 # missing lists the packages that are not there, whole.

@@ -34,7 +34,7 @@ end() {
 trap end EXIT
 serve
 "$atoll" fs create suites
-"$atoll" mount suites "$dir/mount"
+"$atoll" mount suites "$dir/mount" --flags suid,dev
 failed=0
 suite() { # name, command
   local began=$SECONDS result=ok
@@ -54,7 +54,7 @@ xfstests() {
   chmod +x "$dir/bin/df"
   cat >"$dir/config" <<END
 export FSTYP=fuse FUSE_SUBTYP=.atoll TEST_DEV=suites-test TEST_DIR=$dir/test SCRATCH_DEV=suites-scratch SCRATCH_MNT=$dir/scratch
-export MOUNT_OPTIONS=" " TEST_FS_MOUNT_OPTS=" "
+export MOUNT_OPTIONS="-o allow_suid,allow_dev" TEST_FS_MOUNT_OPTS="-o allow_suid,allow_dev"
 END
   cd "$suites/xfstests"
   PATH=$dir/bin:$PATH HOST_OPTIONS=$dir/config RESULT_BASE=$dir/results \

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs every test. Used by "make test" and so by continuous integration.
+# Runs the tests: "all" (the default), "long" (all, at full size), "short", or "race" (the
+# short ones under the race detector).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 go=${GO:-go}
@@ -13,9 +14,36 @@ for dir in "${TMPDIR:-/tmp}" /tmp /var/tmp /dev/shm; do
     break
   fi
 done
-# Tests of the real binary wait half of their time, for leases and restarts: so
-# more of them at a time than there are cores. The longest come first, so that
-# none is left to run alone. Vetting is left to "make lint".
-$go test -vet=off -p 2 -parallel 4 -timeout 40m ./e2e/... ./internal/sim ./internal/server ./...
-# The same simulation with known protocol bugs switched on must find each.
-$go test -vet=off -timeout 30m -tags atollbugs -run 'TestKnownBugs' ./internal/sim
+
+# short runs what is quick. Flags are passed on. Vetting is left to "make lint".
+short() {
+  local slow packages
+  slow=$(grep -v '^#' scripts/slow-tests.txt | paste -sd '|')
+  mapfile -t packages < <($go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -Ev '/(e2e|internal/sim)(/|$)')
+  $go test -vet=off -short -p 3 -timeout 15m -skip "^($slow)\$" "$@" ./internal/server "${packages[@]}"
+}
+
+# Tests that only "make test-long" runs. Together they take many minutes on two cores.
+long='TestCluster|TestDiffChain|TestDemoFaults|TestDemoCorrupt|TestSwappedAddresses|TestGuestBlockdev|TestHistoryFound'
+long+='|TestThreeControllers|TestLostShardsAreRebuilt|TestDemoAllFull|TestBrokenConnections'
+
+# all runs every package. Flags are passed on.
+all() {
+  # Tests of the real binary wait half of their time, for leases and restarts: so
+  # more of them at a time than there are cores. The longest come first, so that
+  # none is left to run alone.
+  $go test -vet=off -p 2 -parallel 4 "$@" ./e2e/... ./internal/sim ./internal/server ./...
+  # The same simulation with known protocol bugs switched on must find each.
+  $go test -vet=off -timeout 30m -tags atollbugs -run 'TestKnownBugs' ./internal/sim
+}
+
+case ${1:-all} in
+all) all -timeout 40m -skip "^($long)\$" ;;
+long) ATOLL_LONG=1 all -timeout 3h ;;
+short) short ;;
+race) CGO_ENABLED=1 short -race ;;
+*)
+  echo "usage: $0 [all|long|short|race]" >&2
+  exit 2
+  ;;
+esac

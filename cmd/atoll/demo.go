@@ -26,11 +26,11 @@ func demoCommand(app *cli.App) *cobra.Command {
 	var verbose bool
 	cmd := &cobra.Command{
 		Use:     "demo",
-		Short:   "Run a throw-away cluster of five nodes, to try and to break",
+		Short:   "Run a disposable five-node cluster for experiments",
 		GroupID: "run",
-		Long: `Run a throw-away cluster: five storage nodes on five directories, an embedded
-catalog and all gateways in one process, on loopback only. It runs until Ctrl-C.
-From another terminal, break and mend nodes with the commands below.`,
+		Long: `Run a disposable cluster in one process, on loopback only: five storage nodes in
+five directories, an embedded catalog and all gateways. It runs until Ctrl-C.
+From another terminal, inject and clear node failures with the commands below.`,
 		Example: `  atoll demo
   atoll demo --script tour --rm     # play the tour and clean up
   atoll demo kill 3                 # in another terminal
@@ -45,22 +45,22 @@ From another terminal, break and mend nodes with the commands below.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.Dir, "dir", "", "directory of the demo (default: atoll-demo here; with --script and --rm a temporary one)")
-	f.IntVar(&o.Nodes, "nodes", 5, "storage nodes, 1 to 16")
-	f.StringVar(&o.Limit, "node-size", "10G", "bytes that each node may use")
-	f.BoolVar(&o.Remove, "rm", false, "delete the demo's data at the end")
-	f.StringVar(&o.Script, "script", "", `"tour" plays the tour and ends`)
+	f.StringVar(&o.Dir, "dir", "", "data directory (default: ./atoll-demo, or a temporary one with --script and --rm)")
+	f.IntVar(&o.Nodes, "nodes", 5, "number of storage nodes, 1 to 16")
+	f.StringVar(&o.Limit, "node-size", "10G", "capacity of each node")
+	f.BoolVar(&o.Remove, "rm", false, "delete the demo's data on exit")
+	f.StringVar(&o.Script, "script", "", `"tour" runs the guided tour and exits`)
 	f.StringVar(&o.Listen, "listen", "127.0.0.1:7400", "address of the control API")
-	f.StringVar(&o.NBD, "nbd", "127.0.0.1:10809", "address of NBD on TCP, or none")
+	f.StringVar(&o.NBD, "nbd", "127.0.0.1:10809", "TCP address for NBD, or none")
 	f.BoolVar(&verbose, "verbose", false, "show the server's log")
 	for _, v := range []struct{ verb, short string }{
-		{"kill", "Stop a node as if its process had died"},
-		{"pause", "Make a node answer nothing, as if it hung"},
+		{"kill", "Stop a node as if its process had crashed"},
+		{"pause", "Make a node hang"},
 		{"slow", "Make a node's disk slow"},
 		{"fail", "Make a node's disk fail"},
 		{"corrupt", "Flip bits in a node's stored data"},
 		{"fill", "Make a node's disk full"},
-		{"revive", "Undo what was done to a node"},
+		{"revive", "Clear the faults injected into a node"},
 	} {
 		cmd.AddCommand(injectCommand(app, v.verb, v.short))
 	}
@@ -92,7 +92,7 @@ func injectCommand(app *cli.App, verb, short string) *cobra.Command {
 		},
 	}
 	if verb == "slow" {
-		cmd.Flags().DurationVar(&delay, "delay", 100*time.Millisecond, "added to every disk operation")
+		cmd.Flags().DurationVar(&delay, "delay", 100*time.Millisecond, "latency added to every disk operation")
 	}
 	return cmd
 }
@@ -101,7 +101,7 @@ func injectCommand(app *cli.App, verb, short string) *cobra.Command {
 func addNodeCommand(app *cli.App) *cobra.Command {
 	return &cobra.Command{
 		Use:   "add-node",
-		Short: "Start one more node",
+		Short: "Add a node to the demo cluster",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return app.Call(cmd, func(ctx context.Context, c *api.Client) error {

@@ -11,7 +11,12 @@ import (
 	"runtime/debug"
 	"syscall"
 
+	"github.com/spf13/cobra"
+
 	"github.com/atollstore/atoll/internal/cli"
+	"github.com/atollstore/atoll/internal/cli/client"
+	"github.com/atollstore/atoll/internal/cli/curve"
+	"github.com/atollstore/atoll/internal/cli/rbd"
 	"github.com/atollstore/atoll/internal/server"
 )
 
@@ -30,25 +35,32 @@ func run() (code int) {
 	defer func() {
 		if r := recover(); r != nil {
 			fmt.Fprintf(os.Stderr, "atoll: internal error: %v\n%s\nPlease report this with the lines above.\n", r, debug.Stack())
-			code = cli.ExitOther
+			code = client.ExitOther
 		}
 	}()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
-	app := &cli.App{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}
-	root := cli.New(app, buildVersion())
-	root.AddCommand(serverCommand(), demoCommand(app), app.CheckCommand(checkOffline), app.ClusterCommand(restoreCluster))
+	app := &cli.App{App: client.App{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}}
+	root := commandTree(app)
 	if filepath.Base(os.Args[0]) == "rbd" {
-		return cli.RunRBD(ctx, app, root, os.Args[1:])
+		return rbd.Run(ctx, app, root, os.Args[1:])
 	}
 	if cli.IsMountHelper(os.Args[0]) {
 		return cli.RunMountHelper(ctx, app, root, os.Args[1:])
 	}
-	if name, ok := cli.CurveName(os.Args[0]); ok {
-		return cli.RunCurve(ctx, app, root, name, os.Args[1:])
+	if name, ok := curve.CurveName(os.Args[0]); ok {
+		return curve.Run(ctx, app, root, name, os.Args[1:])
 	}
 	return cli.Run(ctx, app, root, os.Args[1:])
+}
+
+// commandTree returns the client's commands and those that run a server.
+func commandTree(app *cli.App) *cobra.Command {
+	root := cli.New(app, buildVersion())
+	root.AddCommand(serverCommand(), demoCommand(app), app.CheckCommand(checkOffline), app.ClusterCommand(restoreCluster))
+	root.AddCommand(append(curve.Commands(app), rbd.Command(app))...)
+	return root
 }
 
 // buildVersion is the linker's version, or what Go recorded of the checkout.

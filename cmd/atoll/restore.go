@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"os"
-	"strings"
 
 	"github.com/spf13/pflag"
 
@@ -13,14 +12,8 @@ import (
 
 // restoreCluster makes a controller of a backup of the metadata, or without a directory
 // only fills an external etcd.
-func restoreCluster(ctx context.Context, backup io.Reader, data string, etcd []string) (string, error) {
-	args := []string{"--log-level", "error"}
-	if data != "" {
-		args = append(args, "--data", data)
-	}
-	if len(etcd) > 0 {
-		args = append(args, "--etcd", strings.Join(etcd, ","))
-	}
+func restoreCluster(ctx context.Context, backup io.Reader, settings []string) (string, error) {
+	args := append([]string{"--log-level", "error"}, settings...)
 	flags := pflag.NewFlagSet("restore", pflag.ContinueOnError)
 	server.AddFlags(flags)
 	if err := flags.Parse(args); err != nil {
@@ -34,8 +27,8 @@ func restoreCluster(ctx context.Context, backup io.Reader, data string, etcd []s
 	if err != nil {
 		return "", err
 	}
-	if data == "" {
-		return server.Refill(ctx, cfg.Etcd, log, backup)
+	if !flags.Changed("data") {
+		return server.Refill(ctx, cfg, log, backup)
 	}
 	return server.Restore(ctx, cfg, server.Options{Log: log, Version: buildVersion()}, backup)
 }

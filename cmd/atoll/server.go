@@ -25,12 +25,21 @@ func serverCommand() *cobra.Command {
 		Use:     "server",
 		Short:   "Run a server: controller, storage nodes and gateways",
 		GroupID: "run",
-		Long: `Run a server. Without flags it is a whole cluster on loopback: an embedded
-catalog, three storage nodes under the data directory, and an NBD gateway.
+		Long: `Run a server. Without flags it is a complete cluster on loopback: an embedded
+catalog (etcd), three storage nodes under the data directory, and the gateways.
+
+  127.0.0.1:7400   control API, console and HTTP gateways (--listen)
+  127.0.0.1:10809  NBD (--nbd)
+  127.0.0.1:6380   Redis (--redis)
+
+On loopback, NBD and Redis need no login by default, so every local user has
+full access to volumes and databases. Pass "none" to close either port. The two
+ports after --listen carry traffic between servers.
 
 Every flag is also an environment variable (--disk-limit is ATOLL_DISK_LIMIT)
-and a key in the TOML file; "atoll config show --origin" tells where a running
-server's settings come from, "atoll server --show-config" those it would get.`,
+and a key in the TOML file. "atoll server --show-config" prints the settings
+that a server would start with; "atoll config show --origin" prints those of a
+running server.`,
 		Example: `  atoll server
   atoll server --disk /mnt/a --disk /mnt/b --disk /mnt/c
   atoll server --join 127.0.0.1:7400 --token A1… --data ./second \
@@ -79,7 +88,7 @@ server's settings come from, "atoll server --show-config" those it would get.`,
 // notify tells systemd; outside it does nothing.
 func notify(log *slog.Logger, state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
-		log.Warn("systemd notification lost", "err", err)
+		log.Warn("systemd notification failed", "err", err)
 	}
 }
 

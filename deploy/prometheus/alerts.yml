@@ -7,7 +7,7 @@ groups:
         for: 30s
         labels: {severity: page}
         annotations:
-          summary: Volumes may not take writes, or data have one copy left.
+          summary: Some medium cannot be read or written.
           description: '"atoll status" tells why.'
       - alert: AtollDegraded
         expr: max(atoll_cluster_health{state="degraded"}) == 1
@@ -28,20 +28,20 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Storage node {{ $labels.node }} is down.
-          description: Others take over its copies. Start its server, or replace the disk and "atoll node remove {{ $labels.node }}".
+          description: Its data is repaired onto other nodes. Start its server, or replace the disk and "atoll node remove {{ $labels.node }}".
       - alert: AtollRepairStuck
         expr: max(atoll_copysets_stuck) > 0
         for: 10m
         labels: {severity: page}
         annotations:
-          summary: Copies of a lost node cannot be made anew, since no node can take its place.
+          summary: The data of a lost node cannot be repaired, because no other node can hold it.
           description: Add a node in another failure domain, or free space.
       - alert: AtollFull
         expr: min(atoll_cluster_capacity_usable_free_bytes / atoll_cluster_capacity_usable_total_bytes) < 0.1
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: Less than a tenth of the room is free.
+          summary: Less than 10% of the capacity is free.
           description: Delete volumes or versions, or add nodes. At 95 % writes slow down, then they are refused.
       - alert: AtollDiskErrors
         expr: increase(atoll_node_io_errors_total[1h]) > 0
@@ -52,7 +52,7 @@ groups:
         expr: increase(atoll_node_corrupt_blocks_total[1h]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: Reads at {{ $labels.instance }} met damaged blocks. They were mended from other copies.
+          summary: Reads at {{ $labels.instance }} found damaged blocks, which were repaired from other replicas.
           description: '"atoll check --read" looks for more.'
       - alert: AtollSlowWrites
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(atoll_write_duration_seconds_bucket{stage="total"}[5m]))) > 0.5

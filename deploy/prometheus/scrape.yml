@@ -1,7 +1,7 @@
 # For scrape_configs in prometheus.yml: every server tells about itself, and the one
 # whose controller is elected about the cluster, too.
 - job_name: atoll
-  # Beyond loopback the API speaks TLS; its authority is what "atoll user certificate"
+  # Beyond loopback the API speaks TLS; its CA is what "atoll user certificate"
   # writes as ca-cert.pem. On loopback leave these two out.
   scheme: https
   tls_config:

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -20,6 +21,10 @@ const (
 	servedGoal  = 4 * time.Second
 	servedLimit = 2 * time.Minute
 	healLimit   = 5 * time.Minute
+	// recoveryGoal and recoveryLimit are the same for every medium after the end of
+	// any fault.
+	recoveryGoal  = 10 * time.Second
+	recoveryLimit = time.Minute
 
 	volume       = "disk1"
 	volumeBlocks = 4096
@@ -30,8 +35,9 @@ const (
 // other happens.
 type drill struct {
 	*Cluster
-	n *Nemesis
-	r *Recorder
+	n    *Nemesis
+	r    *Recorder
+	load *Load
 }
 
 // newDrill makes five servers, three of them controllers.
@@ -52,7 +58,12 @@ func newDrill(t *testing.T, seed uint64) *drill {
 	if _, err := c.Servers[4].Atoll(t.Context(), "volume", "create", volume, "16M", "--cache", "writethrough", "--redundancy", redundancy); err != nil {
 		t.Fatal(err)
 	}
-	return &drill{c, NewNemesis(c, volume, seed), NewRecorder(c, volume, volumeBlocks, seed)}
+	load, err := NewLoad(t.Context(), c, seed)
+	must(t, err)
+	t.Cleanup(load.Close)
+	n := NewNemesis(c, volume, seed)
+	n.Load, n.SmallMedia = load, 300
+	return &drill{c, n, NewRecorder(c, volume, volumeBlocks, seed), load}
 }
 
 // must ends the test on an error.
@@ -89,6 +100,20 @@ func (d *drill) run(t *testing.T, serve bool, broken time.Duration, names ...str
 	ops, errs := d.r.Counts()
 	d.r.Start()
 	defer d.r.Stop()
+	steps := d.load.Steps()
+	d.load.Start()
+	defer func() { // also when the run ends early, for these may be the cause
+		if err := errors.Join(d.Crashes(), d.load.Wrong()); err != nil {
+			t.Error(err)
+		}
+		if !t.Failed() {
+			return
+		}
+		for _, s := range d.Servers { // clients of a stopped server's mount cannot end
+			s.Signal(syscall.SIGCONT)
+		}
+		d.load.Stop()
+	}()
 	must(t, pause(ctx, time.Second))
 	d.r.Mark()
 	begun := time.Now()
@@ -96,7 +121,7 @@ func (d *drill) run(t *testing.T, serve bool, broken time.Duration, names ...str
 	what := ""
 	for _, name := range names {
 		f, err := d.n.Begin(ctx, name)
-		if err != nil && !serve { // such as the leader of etcd, while there is none
+		if errors.Is(err, errNoTarget) && !serve { // such as the leader of etcd, while there is none
 			t.Logf("not done: %v", err)
 			must(t, errors.Join(d.World.Heal(), d.StartAll(ctx)))
 			continue
@@ -105,6 +130,9 @@ func (d *drill) run(t *testing.T, serve bool, broken time.Duration, names ...str
 		what += name + " (" + f.What + ") "
 		all = append(all, f)
 	}
+	if slices.Contains(names, "hover at the brim") {
+		begun = time.Now() // its time counts from when the cluster is full
+	}
 	d.r.Await()
 	var served time.Duration
 	if serve {
@@ -112,6 +140,9 @@ func (d *drill) run(t *testing.T, serve bool, broken time.Duration, names ...str
 	}
 	must(t, pause(ctx, broken-time.Since(begun)))
 	stall := d.r.Stall()
+	if n := len(all); n > 1 && (all[n-1].Name == "failing disk" || all[n-1].Name == "slow disk") {
+		slices.Reverse(all) // its server must reach the catalog to take the disk back
+	}
 	for _, f := range slices.Backward(all) { // the last may hide what the first hit
 		if err := f.Mend(ctx); err != nil {
 			t.Fatalf("%s: mend %s: %v", what, f.Name, err)
@@ -119,6 +150,15 @@ func (d *drill) run(t *testing.T, serve bool, broken time.Duration, names ...str
 	}
 	if !serve {
 		d.r.Await()
+	}
+	back, last, err := d.load.Recovered(ctx, recoveryLimit)
+	if err != nil {
+		t.Fatalf("%s: %v", what, err)
+	}
+	if back > recoveryGoal {
+		t.Logf("%s: all clients were back only after %v (goal %v): %v", what, back.Round(time.Millisecond), recoveryGoal, last)
+	}
+	if !serve {
 		served = d.served(t, healLimit, what+"mended")
 	}
 	green, err := d.Healthy(ctx, healLimit)
@@ -126,14 +166,17 @@ func (d *drill) run(t *testing.T, serve bool, broken time.Duration, names ...str
 		t.Fatalf("%s: %v", what, err)
 	}
 	for _, f := range all {
-		d.n.Note(f, served, stall, green)
+		d.n.Note(f, served, stall, back, green)
 	}
 	must(t, pause(ctx, 300*time.Millisecond))
 	d.r.Stop()
+	d.load.Stop()
 	ops2, errs2 := d.r.Counts()
 	t.Logf("%s: served again after %v (goal %v), longest stall %v; green %v after it was mended; %d operations, clients came again %d times",
 		what, served.Round(time.Millisecond), servedGoal, stall.Round(time.Millisecond), green.Round(time.Millisecond), ops2-ops, errs2-errs)
+	t.Logf("%d steps of the other clients; all were back after %v", d.load.Steps()-steps, back.Round(time.Millisecond))
 	d.verify(t)
+	must(t, d.load.Verify(ctx, recoveryLimit))
 }
 
 // verify reads everything back and judges the histories.
@@ -173,7 +216,8 @@ func (d *drill) finish(t *testing.T) {
 	if err := d.Check(t.Context(), d.n.any(d.Servers)); err != nil {
 		t.Errorf("check: %v", err)
 	}
-	if err := d.Stop(); err != nil {
+	d.load.Close()
+	if err := errors.Join(d.Stop(), d.Crashes()); err != nil {
 		t.Error(err)
 	}
 	copies, err := d.CompareCopies()
@@ -187,22 +231,34 @@ func (d *drill) finish(t *testing.T) {
 // A cluster of five servers goes once through what it must survive.
 func TestChaos(t *testing.T) {
 	d := newDrill(t, 1)
+	d.n.SmallMedia = 60
+	long := os.Getenv("ATOLL_LONG") != ""
+	if !long {
+		d.r.Think *= 8 // other tests need the processors, too
+	}
 	for _, s := range []struct {
 		fault  string
 		broken time.Duration
+		outage bool // clients need not be served meanwhile
 	}{
-		{"kill a server", time.Second},
-		{"kill the owner", 2 * time.Second},
-		{"pause the owner", 5 * time.Second},
-		{"cut off a minority", 6 * time.Second},
-		{"cut one way", 5 * time.Second},
-		{"flip bits", time.Second},
-		{"kill all", time.Second},
+		{"missing disk", time.Second, false},
+		{"kill the owner", 2 * time.Second, false},
+		{"small media", time.Second, true},
+		{"pause the owner", 5 * time.Second, false},
+		{"cut off a minority", 6 * time.Second, false},
+		{"flip bits", time.Second, false},
+		{"kill all", time.Second, false},
+		{"lose quorum", 15 * time.Second, true},
+		{"hover at the brim", 8 * time.Second, true},
+		{"rolling restart", 0, true},
 	} {
 		if s.fault == "flip bits" && !t.Run("fio", d.fio) {
 			return
 		}
-		if !t.Run(s.fault, func(t *testing.T) { d.run(t, true, s.broken, s.fault) }) {
+		if s.fault == "flip bits" && !long { // it has all data checked, which takes a minute
+			continue
+		}
+		if !t.Run(s.fault, func(t *testing.T) { d.run(t, !s.outage, s.broken, s.fault) }) {
 			return
 		}
 	}
@@ -255,7 +311,7 @@ func TestLong(t *testing.T) {
 			names = append(names, second)
 		}
 		t.Logf("round %d, %v left", round, time.Until(end).Round(time.Second))
-		d.run(t, false, time.Duration(500+d.n.rng.IntN(8000))*time.Millisecond, names...)
+		d.run(t, false, d.n.Duration(names[0]), names...)
 		if t.Failed() {
 			break
 		}
@@ -269,6 +325,13 @@ func together(a, b string) bool {
 	if a == "move clocks" { // a server may not start until they are right again
 		return b == "pause a server" || b == "cut a server off" || b == "cut in two"
 	}
-	stops := map[string]bool{"move clocks": true, "kill all": true, "restart a server": true, "flip bits": true}
+	stops := map[string]bool{"move clocks": true, "kill all": true, "restart a server": true, "flip bits": true,
+		"stall all": true, "lose quorum": true, "rolling restart": true, "missing disk": true, "small media": true}
+	if b == "hover at the brim" || a == "hover at the brim" && b == "fill a disk" {
+		return false // they share the ballast
+	}
+	if a == "hover at the brim" && b == "kill all" {
+		return true // recovery without free space
+	}
 	return a != b && !stops[a] && !stops[b]
 }

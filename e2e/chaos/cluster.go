@@ -148,7 +148,7 @@ func (c *Cluster) Owner(ctx context.Context, name string) (*Server, error) {
 		}
 		errs = append(errs, fmt.Errorf("server %s says that %s is served by %q", ask.Name, name, v.ServedBy))
 	}
-	return nil, fmt.Errorf("find the owner of %s: %w", name, errors.Join(errs...))
+	return nil, fmt.Errorf("find the owner of %s: %w: %w", name, errNoTarget, errors.Join(errs...))
 }
 
 // processOf finds the process that serves a disk, among nodes as that process

@@ -9,6 +9,13 @@
 // it. The nemesis (nemesis.go) draws faults from a seed: it kills and stops
 // processes, cuts links in one or both directions, fills disks, flips bits.
 //
+// Beside the recorder runs a load (load.go) with clients of every kind of medium,
+// at the primary and at other servers: a writeback volume; fsync and rename, and
+// SQLite, on two mounts; Redis's counters, lists and transactions. A run fails on
+// a panic or an exit that nobody asked for (crashes.go), on a successful answer
+// that contradicts a client's model (models.go), on a client that is not served
+// again after a fault, and on HEALTHY while one is not served (health.go).
+//
 // Everything happens inside namespaces of processes, mounts and network that
 // the tests enter first (world.go). When their first process ends, however it
 // ends, the kernel ends all others in them and takes mounts, links and files on

@@ -41,6 +41,8 @@ func (o *op) unknown() bool { return o.ret == openEnd }
 // The volume is in mode writethrough: what was acknowledged is durable and what
 // was read stays.
 type Recorder struct {
+	Think time.Duration // between operations of a client; set it before Start
+
 	c      *Cluster
 	volume string
 	blocks int
@@ -74,7 +76,7 @@ const (
 // NewRecorder makes a recorder of a volume of that many blocks, nothing of
 // which was written yet.
 func NewRecorder(c *Cluster, volume string, blocks int, seed uint64) *Recorder {
-	r := &Recorder{c: c, volume: volume, blocks: blocks, seed: seed, base: time.Now()}
+	r := &Recorder{c: c, volume: volume, blocks: blocks, seed: seed, base: time.Now(), Think: think}
 	r.history = make([][]op, blocks)
 	return r
 }
@@ -187,7 +189,7 @@ func (w *client) work(ctx context.Context) {
 			_ = pause(ctx, 50*time.Millisecond)
 			continue
 		}
-		_ = pause(ctx, time.Duration(w.rng.Int64N(int64(2*think))))
+		_ = pause(ctx, time.Duration(w.rng.Int64N(int64(2*w.r.Think))))
 	}
 }
 
@@ -228,7 +230,7 @@ func (w *client) step(ctx context.Context) error {
 
 // dial connects to the volume at a gateway.
 func (r *Recorder) dial(ctx context.Context, s *Server) (*nbd.Client, error) {
-	return nbd.Dial(ctx, r.c.URI(s, r.volume), nbd.DialOptions{TLS: r.c.keys.client, DialContext: r.c.Clients.Dial})
+	return r.c.dialVolume(ctx, s, r.volume)
 }
 
 func (w *client) write(ctx context.Context, block int) error {

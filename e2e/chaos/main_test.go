@@ -15,6 +15,8 @@ import (
 	"time"
 
 	iofs "io/fs"
+
+	"github.com/redis/go-redis/v9/logging"
 )
 
 // unable is why the tests with a world skip.
@@ -25,6 +27,7 @@ func TestMain(m *testing.M) {
 	_, inside := Inside()
 	switch {
 	case inside:
+		logging.Disable() // of every connection that a fault refuses
 		os.Exit(m.Run())
 	case testing.Short():
 		unable = "left out with -short"
@@ -54,6 +57,13 @@ func enter() (int, error) {
 	}
 	defer os.RemoveAll(dir)
 	program := filepath.Join(dir, "atoll")
+	world := filepath.Join(dir, "w")
+	if err := os.Mkdir(world, 0o700); err != nil {
+		return 0, err
+	}
+	if other := os.Getenv("CHAOS_PROGRAM"); other != "" {
+		return Enter(other, world)
+	}
 	overlay := ""
 	if os.Getenv("CHAOS_TIME") != "" { // it takes minutes to build, so only the long run moves clocks
 		if overlay, err = ClockOverlay(dir); err != nil {
@@ -64,10 +74,6 @@ func enter() (int, error) {
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		return 0, fmt.Errorf("build the program: %v\n%s", err, out)
-	}
-	world := filepath.Join(dir, "w")
-	if err := os.Mkdir(world, 0o700); err != nil {
-		return 0, err
 	}
 	return Enter(program, world)
 }

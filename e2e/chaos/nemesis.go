@@ -16,6 +16,9 @@ import (
 // Nemesis breaks a cluster. What it breaks it draws from a seed; what it has
 // broken it mends again.
 type Nemesis struct {
+	Load       *Load // the clients that a full cluster is checked with
+	SmallMedia int   // how many the fault of that name creates
+
 	c      *Cluster
 	volume string
 	rng    *rand.Rand
@@ -27,6 +30,7 @@ type Count struct {
 	Times  int
 	Served time.Duration // until an operation begun after it succeeded
 	Stall  time.Duration // without any success, while it lasted
+	All    time.Duration // until every client of every kind was served after it ended
 	Green  time.Duration // until health was green after it was mended
 }
 
@@ -41,6 +45,10 @@ type Fault struct {
 	What string // whom it hit
 	Mend func(ctx context.Context) error
 }
+
+// errNoTarget is why a fault cannot begin while another is at work: what it is to
+// hit does not exist or does not answer.
+var errNoTarget = errors.New("there is none now")
 
 // Faults are the names of all faults.
 func Faults() []string {
@@ -71,6 +79,13 @@ var faults = map[string]func(n *Nemesis, ctx context.Context) (what string, mend
 	"failing disk":        (*Nemesis).failing,
 	"move clocks":         (*Nemesis).moveClocks,
 	"restart a server":    (*Nemesis).restart,
+	"stall a primary":     (*Nemesis).stallPrimary,
+	"stall all":           (*Nemesis).stallAll,
+	"lose quorum":         (*Nemesis).loseQuorum,
+	"rolling restart":     (*Nemesis).rollingRestart,
+	"missing disk":        (*Nemesis).missingDisk,
+	"hover at the brim":   (*Nemesis).brim,
+	"small media":         (*Nemesis).smallMedia,
 }
 
 // Begin breaks something.
@@ -97,8 +112,9 @@ func (n *Nemesis) Draw() string {
 }
 
 // Note keeps what came of a fault.
-func (n *Nemesis) Note(f Fault, served, stall, green time.Duration) {
+func (n *Nemesis) Note(f Fault, served, stall, all, green time.Duration) {
 	c := n.table[f.Name]
+	c.All = max(c.All, all)
 	c.Served, c.Stall, c.Green = max(c.Served, served), max(c.Stall, stall), max(c.Green, green)
 }
 
@@ -107,10 +123,10 @@ func (n *Nemesis) Note(f Fault, served, stall, green time.Duration) {
 func (n *Nemesis) Table() string {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(w, "times\tserved after\tlongest stall\tgreen after\t  fault\t")
+	fmt.Fprintln(w, "times\tserved after\tlongest stall\tall back after\tgreen after\t  fault\t")
 	for _, name := range Faults() {
 		if c := n.table[name]; c != nil {
-			fmt.Fprintf(w, "%d\t%v\t%v\t%v\t  %s\t\n", c.Times, c.Served.Round(time.Millisecond), c.Stall.Round(time.Millisecond), c.Green.Round(time.Millisecond), name)
+			fmt.Fprintf(w, "%d\t%v\t%v\t%v\t%v\t  %s\t\n", c.Times, c.Served.Round(time.Millisecond), c.Stall.Round(time.Millisecond), c.All.Round(time.Millisecond), c.Green.Round(time.Millisecond), name)
 		}
 	}
 	w.Flush()
@@ -278,7 +294,7 @@ func (n *Nemesis) inject(ctx context.Context, verb string, flags ...string) (str
 	s := n.any(n.c.Servers)
 	nodes, err := n.c.Nodes(ctx, s)
 	if err != nil {
-		return "", nil, err
+		return "", nil, fmt.Errorf("find the node of %s: %w: %w", s.Name, errNoTarget, err)
 	}
 	id := ""
 	for _, k := range nodes {
@@ -287,6 +303,9 @@ func (n *Nemesis) inject(ctx context.Context, verb string, flags ...string) (str
 		}
 	}
 	says, err := s.Atoll(ctx, append([]string{"demo", verb, id}, flags...)...)
+	if err != nil {
+		err = fmt.Errorf("reach the node of %s: %w: %w", s.Name, errNoTarget, err)
+	}
 	return s.Name + ": " + strings.TrimSpace(says), func(ctx context.Context) error {
 		_, err := Eventually(ctx, time.Minute, "node "+id+" is well", func(ctx context.Context) error {
 			_, err := s.Atoll(ctx, "demo", "revive", id)

@@ -26,10 +26,12 @@ type Server struct {
 	joining    []string // arguments of the first start
 	log        *logFile
 
-	mu   sync.Mutex // guards the fields below
-	cmd  *exec.Cmd
-	done chan struct{} // closed when the process ended
-	wait error
+	mu     sync.Mutex // guards the fields below
+	cmd    *exec.Cmd
+	done   chan struct{} // closed when the process ended
+	wait   error
+	ending bool  // the process was told to end
+	exit   error // the first end that nobody asked for
 }
 
 const (
@@ -97,11 +99,12 @@ func (s *Server) spawn(env ...string) (<-chan struct{}, error) {
 		return nil, err
 	}
 	done := make(chan struct{})
-	s.cmd, s.done, s.wait = cmd, done, nil
+	s.cmd, s.done, s.wait, s.ending = cmd, done, nil, false
 	go func() {
 		err := cmd.Wait()
 		s.mu.Lock()
 		s.wait, s.cmd = err, nil
+		s.noteExit(err)
 		s.mu.Unlock()
 		close(done)
 	}()
@@ -130,6 +133,7 @@ func (s *Server) Signal(sig syscall.Signal) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.cmd != nil {
+		s.ending = s.ending || sig != syscall.SIGSTOP && sig != syscall.SIGCONT
 		_ = s.cmd.Process.Signal(sig)
 	}
 }
@@ -192,7 +196,7 @@ func (e *Exit) Error() string {
 func (s *Server) Atoll(ctx context.Context, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, s.w.Program, append(args, "--server", "unix:"+filepath.Join(s.dir, "d", "api.sock"))...)
+	cmd := exec.CommandContext(ctx, s.w.Program, append(args, "--server", s.socket())...)
 	cmd.Env, cmd.WaitDelay = s.environ(), 5*time.Second
 	var out, errOut bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errOut
@@ -221,9 +225,10 @@ func (s *Server) Ask(ctx context.Context, out any, args ...string) error {
 
 // logFile keeps a process's output in a file and its end in memory.
 type logFile struct {
-	f   *os.File
-	mu  sync.Mutex
-	end []byte
+	f     *os.File
+	mu    sync.Mutex
+	end   []byte
+	crash string // the first line that tells of a panic
 }
 
 const logTail = 256 << 10
@@ -232,7 +237,11 @@ const logTail = 256 << 10
 func (l *logFile) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	line := bytes.LastIndexByte(l.end, '\n') + 1 // p may continue one
 	l.end = append(l.end, p...)
+	if l.crash == "" {
+		l.crash = string(crashLine.Find(l.end[line:]))
+	}
 	if n := len(l.end); n > 2*logTail {
 		l.end = append([]byte(nil), l.end[n-logTail:]...)
 	}

@@ -30,10 +30,13 @@ func Unable() string {
 	if os.Getuid() != 0 {
 		return "network namespaces need root"
 	}
-	for _, p := range []string{"ip", "nft"} {
+	for _, p := range []string{"ip", "nft", "sqlite3"} {
 		if _, err := exec.LookPath(p); err != nil {
 			return p + " is not installed"
 		}
+	}
+	if _, err := os.Stat("/dev/fuse"); err != nil {
+		return "mounts need /dev/fuse"
 	}
 	// Whether the kernel lets us, and knows bridges, veth and nftables.
 	probe := exec.Command("sh", "-c", "ip link add b0 type bridge && ip link add v0 type veth peer name v1 && nft -f -")

@@ -21,10 +21,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/atollstore/atoll/cbd"
 	"github.com/atollstore/atoll/internal/cli"
+	"github.com/atollstore/atoll/internal/cli/client"
+	curvecli "github.com/atollstore/atoll/internal/cli/curve"
 	"github.com/atollstore/atoll/internal/host/hosttest"
 	"github.com/atollstore/atoll/internal/server"
 )
@@ -36,8 +39,8 @@ func TestMain(m *testing.M) {
 	if os.Getenv(asProgram) != "" {
 		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 		defer stop()
-		app := &cli.App{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}
-		os.Exit(cli.Run(ctx, app, cli.New(app, "test"), os.Args[1:]))
+		app := &cli.App{App: client.App{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}}
+		os.Exit(cli.Run(ctx, app, commands(app), os.Args[1:]))
 	}
 	flag.Parse()
 	if testing.Short() {
@@ -280,8 +283,8 @@ func await(t *testing.T, s *server.Server, uuid string) {
 func command(t *testing.T, args ...string) (out, errs string, status int) {
 	t.Helper()
 	var o, e bytes.Buffer
-	app := &cli.App{In: strings.NewReader(""), Out: &o, Err: &e}
-	status = cli.Run(t.Context(), app, cli.New(app, "test"), args)
+	app := &cli.App{App: client.App{In: strings.NewReader(""), Out: &o, Err: &e}}
+	status = cli.Run(t.Context(), app, commands(app), args)
 	return o.String(), e.String(), status
 }
 
@@ -432,8 +435,8 @@ func TestStrictServer(t *testing.T) {
 	var out bytes.Buffer
 	for _, name := range []string{"alice", "root"} {
 		verb := map[string]string{"alice": "add", "root": "passwd"}[name]
-		app := &cli.App{In: strings.NewReader("secret\n"), Out: &out, Err: &out}
-		if status := cli.Run(t.Context(), app, cli.New(app, "test"), []string{"user", verb, name}); status != 0 {
+		app := &cli.App{App: client.App{In: strings.NewReader("secret\n"), Out: &out, Err: &out}}
+		if status := cli.Run(t.Context(), app, commands(app), []string{"user", verb, name}); status != 0 {
 			t.Fatalf("user %s: %d %s", name, status, &out)
 		}
 	}
@@ -464,4 +467,11 @@ func TestStrictServer(t *testing.T) {
 			t.Errorf("%+v: %d", c, ret)
 		}
 	}
+}
+
+// commands returns the native commands and Curve's.
+func commands(app *cli.App) *cobra.Command {
+	root := cli.New(app, "test")
+	root.AddCommand(curvecli.Commands(app)...)
+	return root
 }

@@ -68,8 +68,8 @@ func TestGuestBlockdev(t *testing.T) {
 	}
 }
 
-// TestGuestAttach runs "atoll volume attach" in the guest, and kills the server
-// under the device in the end.
+// TestGuestAttach runs "atoll volume attach" in the guest, and kills and restarts
+// the server under the device in the end.
 func TestGuestAttach(t *testing.T) {
 	l := needLab(t)
 	s := newServer(t, l)
@@ -85,6 +85,8 @@ func TestGuestAttach(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.kill()
+	s.start()
+	s.atoll("volume", "resize", "disk", strconv.FormatInt(2*diskBytes("ext4"), 10)+"B")
 	if err := v.finish(); err != nil {
 		t.Fatal(err)
 	}

@@ -105,7 +105,7 @@ type FileMounts interface {
 	ListFileMounts(ctx context.Context, r *atollv1.ListMountsRequest) (*atollv1.ListMountsResponse, error)
 }
 
-// Rights say who may do what. They are asked for callers that are not root.
+// Rights say who may do what. Conceal is asked only for callers that are not root.
 type Rights interface {
 	// Login tells who shows a name and a password. ErrDenied if they are wrong.
 	Login(ctx context.Context, name, password string) (Caller, error)

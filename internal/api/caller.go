@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
@@ -20,6 +21,7 @@ type Caller struct {
 	Root   bool   // may do anything
 	Member string // id of the server of the cluster that calls, if one does
 	Roles  []string
+	Dir    string // as auth.Principal.Dir; no request from outside has one
 }
 
 type callerKey struct{}
@@ -29,6 +31,31 @@ func CallerOf(ctx context.Context) Caller {
 	who, _ := ctx.Value(callerKey{}).(Caller)
 	return who
 }
+
+// WithCaller returns a context for a call that who makes.
+func WithCaller(ctx context.Context, who Caller) context.Context {
+	return context.WithValue(ctx, callerKey{}, who)
+}
+
+type authenticatedKey struct{}
+
+// OnAuthenticated returns a context for the requests of a connection, under which Authenticated
+// calls fn.
+func OnAuthenticated(ctx context.Context, fn func()) context.Context {
+	return context.WithValue(ctx, authenticatedKey{}, fn)
+}
+
+// Authenticated notes that the client of the connection that ctx belongs to has shown a valid
+// credential.
+func Authenticated(ctx context.Context) {
+	if fn, ok := ctx.Value(authenticatedKey{}).(func()); ok {
+		fn()
+	}
+}
+
+// headerUser names the unprivileged user on whose behalf a server forwards a request. It
+// counts only from members.
+const headerUser = "Atoll-Forwarded-User"
 
 // Credential is what a client shows: the server's token, which is root's, or the
 // name and password of a user. The zero Credential shows nothing.
@@ -60,7 +87,7 @@ const loginTime = 15 * time.Second
 //   - else root: on the Unix socket, whose directory only the server's user can
 //     enter, whoever says nothing; on TCP who shows the token, and members of the
 //     cluster, which showed their certificate (the listener verified it) and which
-//     have authorized what they pass on;
+//     have authorized what they pass on, unless they name the user it is from;
 //   - nobody, for what needs no credential: /healthz, /metrics, and the call to
 //     join, which carries a token of its own.
 //
@@ -84,7 +111,13 @@ func identify(o Options, in *sessions, local bool, next http.Handler) http.Handl
 			_ = json.NewEncoder(w).Encode(map[string]string{"code": code, "message": err.Error()})
 			return
 		}
-		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, who)))
+		if err == nil {
+			Authenticated(r.Context())
+		}
+		if !who.Root && who.Member == "" { // or a user could keep calls out of the events
+			r.Header.Del(headerForwarded)
+		}
+		next.ServeHTTP(w, r.WithContext(WithCaller(r.Context(), who)))
 	})
 }
 
@@ -100,6 +133,10 @@ func callerOf(o Options, in *sessions, local bool, r *http.Request) (Caller, err
 		_, id, err := pki.Identify(leaf)
 		if err != nil || !pki.IsServer(leaf) {
 			return Caller{}, errNoServer
+		}
+		if escaped := r.Header.Get(headerUser); escaped != "" {
+			name, err := url.PathUnescape(escaped)
+			return Caller{Name: name, Member: id}, err
 		}
 		root.Member, root.Roles = id, leaf.Subject.OrganizationalUnit
 		return root, nil

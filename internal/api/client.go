@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -39,6 +40,9 @@ type Client struct {
 	cred     Credential
 	unix     bool        // the server is on this machine
 	tls      *tls.Config // nil for none
+
+	opts    []connect.ClientOption
+	invoked *sync.Map // by procedure, the *connect.Client of Invoke
 }
 
 // RuntimeDir returns the directory for the sockets of this user's programs:
@@ -115,9 +119,24 @@ func NewClient(addr string, cred Credential, tlsConf *tls.Config) (*Client, erro
 		Tasks:    atollv1connect.NewTaskServiceClient(hc, base, opts...),
 		Mounts:   atollv1connect.NewMountServiceClient(hc, base, opts...),
 		Demo:     atollv1connect.NewDemoServiceClient(hc, base, opts...),
-		http:     hc, base: base, cred: cred, unix: unix, tls: tlsConf,
+		http:     hc, base: base, cred: cred, unix: unix, tls: tlsConf, opts: opts, invoked: new(sync.Map),
 	}
 	return c, nil
+}
+
+// Invoke makes a unary call by the name of its procedure, whose response is an R.
+func Invoke[R, Q any](ctx context.Context, c *Client, procedure string, request *Q) (*R, error) {
+	cached, _ := c.invoked.Load(procedure)
+	client, ok := cached.(*connect.Client[Q, R])
+	if !ok {
+		client = connect.NewClient[Q, R](c.http, strings.TrimRight(c.base, "/")+procedure, c.opts...)
+		c.invoked.Store(procedure, client)
+	}
+	resp, err := client.CallUnary(ctx, connect.NewRequest(request))
+	if err != nil {
+		return nil, err
+	}
+	return resp.Msg, nil
 }
 
 // Get fetches a plain path of the server, such as /metrics, and returns the

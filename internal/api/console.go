@@ -88,7 +88,7 @@ func (s *sessions) useCode(ctx context.Context, code string) (string, session, e
 	delete(s.code, code)
 	s.mu.Unlock()
 	if !ok || end.Before(s.now()) {
-		return "", session{}, WithHint(fmt.Errorf("this address was used already or is too old: %w", atoll.ErrDenied), `"atoll console" prints a new one`)
+		return "", session{}, WithHint(fmt.Errorf("this URL was already used or has expired: %w", atoll.ErrDenied), `"atoll console" prints a new one`)
 	}
 	return s.begin(ctx, "root")
 }
@@ -114,7 +114,7 @@ func (s *sessions) end(token string) {
 	delete(s.open, token)
 }
 
-var errSession = errors.New("this session of the console has ended; log in again")
+var errSession = errors.New("this console session has ended; log in again")
 
 // caller tells whose session a token is of. What the user may do is looked up again
 // now and then: a removed user is out, and so is one with a new password.
@@ -160,7 +160,7 @@ func tokenOf(r *http.Request) string {
 // serveCode gives root a code.
 func (s *sessions) serveCode(w http.ResponseWriter, r *http.Request) {
 	if !CallerOf(r.Context()).Root {
-		WriteError(w, http.StatusForbidden, fmt.Errorf("a code for the console is for root; log in with name and password: %w", atoll.ErrDenied))
+		WriteError(w, http.StatusForbidden, fmt.Errorf("only root can request a console login code; log in with name and password: %w", atoll.ErrDenied))
 		return
 	}
 	code, end := s.newCode()

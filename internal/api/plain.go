@@ -133,7 +133,7 @@ func (c *Client) Switch(ctx context.Context, address, protocol string) (net.Conn
 	}
 	body, ok := resp.Body.(io.ReadWriteCloser)
 	if resp.StatusCode != http.StatusSwitchingProtocols || !ok {
-		return nil, errors.Join(fmt.Errorf("the server does not speak %s; is it of an older release? %w", protocol, atoll.ErrUnsupported), resp.Body.Close())
+		return nil, errors.Join(fmt.Errorf("the server does not support %s; does it run an older release? %w", protocol, atoll.ErrUnsupported), resp.Body.Close())
 	}
 	s.body = body
 	conn := s.Conn
@@ -180,12 +180,31 @@ func (c *Client) Local() bool {
 	return u.Hostname() == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-// Proxy passes a request of plain HTTP on to the client's server, which then takes it as
-// this one's: who has sent it was looked at before.
+// WrapConnections has the client use what wrap makes of each connection, below TLS. Call it
+// before the first request.
+func (c *Client) WrapConnections(wrap func(net.Conn) net.Conn) {
+	transport := c.http.Transport.(*http.Transport)
+	dial := transport.DialContext
+	transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return wrap(conn), nil
+	}
+}
+
+// Proxy passes a request of plain HTTP on to the client's server, which serves it with
+// the permissions of the caller who was identified here.
 func (c *Client) Proxy(w http.ResponseWriter, r *http.Request) {
+	c.ProxyOr(w, r, func(err error) { WriteError(w, http.StatusServiceUnavailable, err) })
+}
+
+// ProxyOr is Proxy that calls fail to answer when the server does not.
+func (c *Client) ProxyOr(w http.ResponseWriter, r *http.Request, fail func(error)) {
 	to, err := url.Parse(c.base)
 	if err != nil {
-		WriteError(w, http.StatusInternalServerError, err)
+		fail(err)
 		return
 	}
 	p := httputil.ReverseProxy{
@@ -194,10 +213,14 @@ func (c *Client) Proxy(w http.ResponseWriter, r *http.Request) {
 			pr.Out.Trailer = pr.In.Trailer // not a copy: it is filled in when the body has come
 			pr.Out.Header.Del("Authorization")
 			pr.Out.Header.Set(headerForwarded, "1")
+			pr.Out.Header.Del(headerUser)
+			if who := CallerOf(r.Context()); !who.Root {
+				pr.Out.Header.Set(headerUser, url.PathEscape(who.Name))
+			}
 		},
 		Transport: c.http.Transport,
-		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			WriteError(w, http.StatusServiceUnavailable, fmt.Errorf("server %s: %v: %w", to.Host, err, atoll.ErrUnreachable))
+		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) {
+			fail(fmt.Errorf("server %s: %v: %w", to.Host, err, atoll.ErrUnreachable))
 		},
 		ErrorLog: log.New(io.Discard, "", 0), // the client is told
 	}

@@ -9,6 +9,7 @@ import (
 	"net/http/pprof"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode"
 
@@ -40,6 +41,8 @@ type Backend interface {
 	SetRedundancy(ctx context.Context, req *atollv1.SetRedundancyRequest) (*atollv1.Volume, error)
 	RecoverVolume(ctx context.Context, req *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error)
 	MoveVolume(ctx context.Context, req *atollv1.MoveVolumeRequest) (*atollv1.Volume, error)
+	AttachVolume(ctx context.Context, req *atollv1.AttachVolumeRequest) (*atollv1.AttachVolumeResponse, error)
+	FenceVolume(ctx context.Context, req *atollv1.FenceVolumeRequest) (*atollv1.FenceVolumeResponse, error)
 	DeleteVolume(ctx context.Context, req *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error)
 	CheckVolume(ctx context.Context, req *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error)
 
@@ -98,13 +101,7 @@ type Mount struct {
 func NewHandlers(o Options) (tcp, unix http.Handler) {
 	mux := http.NewServeMux()
 	serveCalls(mux, o)
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
-		if err := o.Backend.Healthy(); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-			return
-		}
-		fmt.Fprintln(w, "ok")
-	})
+	mux.HandleFunc("GET /healthz", healthz(o.Backend))
 	if o.Metrics != nil {
 		mux.Handle("GET /metrics", o.Metrics)
 	}
@@ -165,7 +162,7 @@ func serveProfiles(mux *http.ServeMux) {
 	} {
 		mux.HandleFunc("/debug/pprof/"+path, func(w http.ResponseWriter, r *http.Request) {
 			if !CallerOf(r.Context()).Root {
-				http.Error(w, "profiles are for root", http.StatusForbidden)
+				http.Error(w, "only root may read profiles", http.StatusForbidden)
 				return
 			}
 			h(w, r)
@@ -231,7 +228,7 @@ func refusePages(next http.Handler, own bool) http.Handler {
 		}
 		foreign := site != "" && site != "none" && site != "same-origin" || origin != ""
 		if foreign || !ownName(r) {
-			http.Error(w, "not for pages of a browser", http.StatusForbidden)
+			http.Error(w, "requests from web pages are not allowed", http.StatusForbidden)
 			return
 		}
 		next.ServeHTTP(w, r)
@@ -285,8 +282,29 @@ type serverInterceptor struct {
 func (i serverInterceptor) noted(ctx context.Context, req connect.AnyRequest, err error) {
 	what, changes := inWords(req.Spec().Procedure)
 	if changes && !Forwarded(ctx) && CallerOf(ctx).Member == "" || err != nil {
+		if kind := kindOf(ctx); kind != "" {
+			what = strings.Replace(what, "volume", kind, 1)
+		}
 		i.calls.Noted(ctx, Call{What: what, Object: objectOf(req.Any()), Err: err})
 	}
+}
+
+type kindKey struct{}
+
+// NoteKind says what the call in ctx is about, such as a "file system". Its event has that in the
+// place of "volume", which the names of procedures use for all media. Only the first call counts.
+func NoteKind(ctx context.Context, word string) {
+	if kind, ok := ctx.Value(kindKey{}).(*atomic.Pointer[string]); ok {
+		kind.CompareAndSwap(nil, &word)
+	}
+}
+
+// kindOf returns what NoteKind has said, or "".
+func kindOf(ctx context.Context) string {
+	if kind, ok := ctx.Value(kindKey{}).(*atomic.Pointer[string]); ok && kind.Load() != nil {
+		return *kind.Load()
+	}
+	return ""
 }
 
 // looks are the first words of calls that change nothing that is worth a note.
@@ -333,12 +351,11 @@ func (i serverInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
 		ctx, cancel := i.begin(ctx, req.Spec(), req.Header())
 		defer cancel()
+		ctx = context.WithValue(ctx, kindKey{}, new(atomic.Pointer[string]))
 		who := CallerOf(ctx)
-		if !who.Root {
-			if err := i.rights.Authorize(ctx, who, req.Any()); err != nil {
-				i.noted(ctx, req, err)
-				return nil, toConnect(err)
-			}
+		if err := i.rights.Authorize(ctx, who, req.Any()); err != nil {
+			i.noted(ctx, req, err)
+			return nil, toConnect(err)
 		}
 		resp, err := next(ctx, req)
 		if err == nil && !who.Root {
@@ -360,10 +377,7 @@ func (i serverInterceptor) WrapStreamingHandler(next connect.StreamingHandlerFun
 	return func(ctx context.Context, conn connect.StreamingHandlerConn) error {
 		ctx, cancel := i.begin(ctx, conn.Spec(), conn.RequestHeader())
 		defer cancel()
-		if who := CallerOf(ctx); !who.Root {
-			conn = &authorizedConn{conn, ctx, i.rights, who}
-		}
-		return toConnect(next(ctx, conn))
+		return toConnect(next(ctx, &authorizedConn{conn, ctx, i.rights, CallerOf(ctx)}))
 	}
 }
 

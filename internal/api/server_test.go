@@ -25,6 +25,8 @@ type fakeBackend struct {
 
 func (*fakeBackend) Noted(context.Context, Call) {}
 
+func (*fakeBackend) Authorize(context.Context, Caller, any) error { return nil }
+
 func (f *fakeBackend) Healthy() error { return nil }
 
 func (f *fakeBackend) GetEntry(ctx context.Context, r *atollv1.GetEntryRequest) (*atollv1.Entry, error) {
@@ -193,7 +195,7 @@ func (*loginBackend) Login(_ context.Context, name, password string) (Caller, er
 }
 
 func (*loginBackend) Authorize(_ context.Context, who Caller, request any) error {
-	if r, ok := request.(*atollv1.GetEntryRequest); ok && r.Path == "his" && who.Name == "bob" {
+	if r, ok := request.(*atollv1.GetEntryRequest); ok && r.Path == "his" && who.Name == "bob" || who.Root && r.GetPath() != "nobody's" {
 		return nil
 	}
 	return fmt.Errorf("not %s's: %w", who.Name, atoll.ErrDenied)
@@ -204,7 +206,7 @@ func (*loginBackend) Conceal(_ context.Context, _ Caller, response any) error {
 	return nil
 }
 
-// Every call is put before the rights, but root's; and profiles are root's.
+// Every call is put before the rights, root's too; and profiles are root's.
 func TestCallers(t *testing.T) {
 	tcp, unix, root := serve(t, Options{Backend: &loginBackend{}, Token: "secret"})
 	as := func(base string, cred Credential) *Client {
@@ -222,7 +224,7 @@ func TestCallers(t *testing.T) {
 		want     error
 		profiles int
 	}{
-		{root, "other", nil, 200}, {as(unix.URL, Credential{}), "other", nil, 200},
+		{root, "other", nil, 200}, {as(unix.URL, Credential{}), "other", nil, 200}, {root, "nobody's", atoll.ErrDenied, 200},
 		{as(tcp.URL, bob), "his", nil, 403}, {as(unix.URL, bob), "his", nil, 403},
 		{as(tcp.URL, bob), "other", atoll.ErrDenied, 403}, {as(unix.URL, bob), "other", atoll.ErrDenied, 403},
 		{as(tcp.URL, Credential{User: "bob"}), "his", atoll.ErrDenied, 401}, {as(unix.URL, Credential{User: "bob"}), "his", atoll.ErrDenied, 401},

@@ -90,6 +90,14 @@ func (s volumeService) MoveVolume(ctx context.Context, r *connect.Request[atollv
 	return reply(s.b.MoveVolume(ctx, r.Msg))
 }
 
+func (s volumeService) AttachVolume(ctx context.Context, r *connect.Request[atollv1.AttachVolumeRequest]) (*connect.Response[atollv1.AttachVolumeResponse], error) {
+	return reply(s.b.AttachVolume(ctx, r.Msg))
+}
+
+func (s volumeService) FenceVolume(ctx context.Context, r *connect.Request[atollv1.FenceVolumeRequest]) (*connect.Response[atollv1.FenceVolumeResponse], error) {
+	return reply(s.b.FenceVolume(ctx, r.Msg))
+}
+
 func (s volumeService) DeleteVolume(ctx context.Context, r *connect.Request[atollv1.DeleteVolumeRequest]) (*connect.Response[atollv1.DeleteVolumeResponse], error) {
 	return reply(s.b.DeleteVolume(ctx, r.Msg))
 }

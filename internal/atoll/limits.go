@@ -53,7 +53,7 @@ const (
 	// segments.
 	HighWaterPercent = 95
 	// ReservePercent is how full a disk may be before its node refuses also the
-	// segments for what frees space: manifests, map pages, compaction.
+	// segments for writes that were admitted.
 	ReservePercent = 98
 )
 

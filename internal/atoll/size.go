@@ -15,7 +15,7 @@ func ParseSize(s string) (int64, error) {
 		return 0, fmt.Errorf("size %q: want a number with a unit, such as 512M or 10G: %w", s, ErrInvalid)
 	}
 	if end < 0 {
-		return 0, fmt.Errorf("size %q has no unit: say %sG for GiB, or %sB for bytes: %w", s, s, s, ErrInvalid)
+		return 0, fmt.Errorf("size %q has no unit: write %sG for GiB, or %sB for bytes: %w", s, s, s, ErrInvalid)
 	}
 	unit, ok := unitSize(s[end:])
 	if !ok {

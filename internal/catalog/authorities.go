@@ -92,7 +92,7 @@ func (c *Catalog) SetAuthorities(ctx context.Context, a Authorities) error {
 	if a.Leaked && len(a.All()) == 1 {
 		kvs, _, err := c.scan(ctx, secretPrefix, "", 0)
 		if err != nil {
-			return fmt.Errorf("set authorities: %w", err)
+			return fmt.Errorf("set CAs: %w", err)
 		}
 		for _, kv := range kvs {
 			t.Then = append(t.Then, Op{Key: kv.Key, Delete: true})
@@ -104,7 +104,7 @@ func (c *Catalog) SetAuthorities(ctx context.Context, a Authorities) error {
 		err = atoll.ErrConflict
 	}
 	if err != nil {
-		return fmt.Errorf("set authorities: %w", err)
+		return fmt.Errorf("set CAs: %w", err)
 	}
 	c.await(ctx, res.Rev)
 	return nil

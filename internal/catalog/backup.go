@@ -56,8 +56,10 @@ type BackupKey struct {
 	Value json.RawMessage `json:"v"`
 }
 
-// Backup returns the metadata as they are now. The caller adds the authority.
+// Backup returns the metadata as they are now, read in pages at one revision. The
+// caller adds the authority.
 func (c *Catalog) Backup(ctx context.Context) (*Backup, error) {
+	defer c.holdHistory(ctx)()
 	kvs, rev, err := c.scan(ctx, root, "", 0)
 	if err != nil {
 		return nil, fmt.Errorf("read the catalog: %w", err)
@@ -69,6 +71,27 @@ func (c *Catalog) Backup(ctx context.Context) (*Backup, error) {
 		}
 	}
 	return b, nil
+}
+
+// backupHold is how long a backup may keep etcd from being compacted.
+const backupHold = 10 * time.Minute
+
+// holdHistory keeps maintainers from compacting until release is called. A nearly full etcd is
+// compacted every few seconds, which would make a long scan start over each time. If etcd takes
+// no writes, its revision stands still and the scan needs no hold.
+func (c *Catalog) holdHistory(ctx context.Context) (release func()) {
+	try, done := context.WithTimeout(ctx, tryTimeout)
+	defer done()
+	lease, err := c.kv.Grant(try, backupHold)
+	if err != nil {
+		return func() {}
+	}
+	_, _ = c.kv.Txn(try, Txn{Then: []Op{{Key: fmt.Sprintf("%s%x", backupPrefix, lease), Value: encode("", nil), Lease: lease}}})
+	return func() {
+		ctx, done := context.WithTimeout(context.WithoutCancel(ctx), tryTimeout)
+		defer done()
+		_ = c.kv.Revoke(ctx, lease) // it ends by itself otherwise
+	}
 }
 
 // Encode writes the backup as a file.
@@ -102,7 +125,7 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 	}
 	var head [backupFixed]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil || binary.LittleEndian.Uint32(head[0:]) != backupMagic {
-		return nil, fmt.Errorf("read backup: this is no backup of a cluster's metadata: %w", atoll.ErrInvalid)
+		return nil, fmt.Errorf("read backup: not a backup of a cluster's metadata: %w", atoll.ErrInvalid)
 	}
 	if head[4] != backupVersion {
 		return nil, fmt.Errorf("read backup of version %d, this program knows %d: %w", head[4], backupVersion, atoll.ErrVersion)
@@ -131,7 +154,7 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 
 func (b *Backup) check() error {
 	if b.Cluster.IsZero() || b.CA == "" || b.CAKey == "" {
-		return fmt.Errorf("read backup: cluster or authority is missing: %w", atoll.ErrCorrupt)
+		return fmt.Errorf("read backup: the cluster record or the CA is missing: %w", atoll.ErrCorrupt)
 	}
 	for _, k := range b.Keys {
 		if _, err := open(KeyValue{Key: k.Key, Value: k.Value}); err != nil {
@@ -205,12 +228,12 @@ func Load(ctx context.Context, kv KV, b *Backup) error {
 			}
 			op.Value = encode("", n+skip)
 		}
-		part, size = append(part, op), size+len(op.Value)
-		if len(part) >= loadAtOnce || size >= loadBytes {
+		if len(part) >= loadAtOnce || size+len(op.Value) > loadBytes {
 			if err := flush(); err != nil {
 				return fmt.Errorf("load backup: %w", err)
 			}
 		}
+		part, size = append(part, op), size+len(op.Value)
 	}
 	if err := flush(); err != nil {
 		return fmt.Errorf("load backup: %w", err)

@@ -31,7 +31,9 @@ type Catalog struct {
 	metrics *Metrics
 	random  *lockedReader
 	numbers numberPool
+	changes chan struct{} // a slot for each running change of names or records
 	state   atomic.Pointer[view]
+	lastDir atomic.Pointer[decodedDir]
 
 	unfollow atomic.Pointer[context.CancelFunc] // ends the present watch
 	cancel   context.CancelFunc
@@ -55,7 +57,8 @@ const (
 	tryTimeout = 2 * time.Second
 	retryWait  = 20 * time.Millisecond // before a request is repeated, doubling
 	retryMax   = 500 * time.Millisecond
-	maxRaces   = 32 // decisions that may be taken anew because others were faster
+	alarmWait  = 5 * time.Second // for a Maintainer to clear the NOSPACE alarm
+	maxRaces   = 32              // decisions that may be taken anew because others were faster
 )
 
 // Open is OpenWith for callers with nothing to say but where to log.
@@ -67,6 +70,7 @@ func Open(ctx context.Context, kv KV, log *slog.Logger) (*Catalog, error) {
 // kv after the Catalog. ErrVersion when the cluster is newer than this program.
 func OpenWith(ctx context.Context, kv KV, opts Options) (*Catalog, error) {
 	c := &Catalog{kv: kv, log: opts.Log, metrics: opts.Metrics, random: &lockedReader{r: opts.Rand}}
+	c.numbers.lock, c.changes = make(chan struct{}, 1), make(chan struct{}, maxChanges)
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
 	}
@@ -154,6 +158,20 @@ func (c *Catalog) commit(ctx context.Context, w string, t Txn) (TxnResult, bool,
 		case err == nil:
 			c.metrics.conflict()
 			return res, false, nil
+		case errors.Is(err, atoll.ErrNoSpace) && w != "":
+			// etcd applies the write that crosses its quota all the same.
+			after, qerr := c.query(ctx, Txn{Read: t.Read})
+			if qerr == nil && wrote(w, &after) {
+				return after, true, nil
+			}
+			unknown = unknown || qerr != nil
+			if time.Since(start) < alarmWait && sleep(ctx, retryMax) == nil {
+				continue
+			}
+			if unknown {
+				err = fmt.Errorf("%w: %w", atoll.ErrTimeout, err)
+			}
+			return res, false, err
 		case definite(err) && unknown:
 			return res, false, fmt.Errorf("%w: %w", atoll.ErrTimeout, err)
 		case definite(err):
@@ -204,30 +222,22 @@ func definite(err error) bool {
 
 // read gets several keys at one revision, in order; Mod 0 where there is none.
 func (c *Catalog) read(ctx context.Context, keys ...string) ([]KeyValue, error) {
+	res, err := c.query(ctx, Txn{Read: keys})
+	return res.Got, err
+}
+
+// query runs a transaction that only reads, retrying while the store does not answer.
+func (c *Catalog) query(ctx context.Context, t Txn) (TxnResult, error) {
 	wait := retryWait
 	for limit := tryFirst; ; limit = min(2*limit, tryTimeout) {
 		try, done := context.WithTimeout(ctx, limit)
-		res, err := c.kv.Txn(try, Txn{Read: keys})
+		res, err := c.kv.Txn(try, t)
 		done()
 		if err == nil {
-			return res.Got, nil
+			return res, nil
 		}
 		if definite(err) || sleep(ctx, wait) != nil {
-			return nil, err
-		}
-		wait = min(2*wait, retryMax)
-	}
-}
-
-// scan is KV.Range, repeated while the store does not answer.
-func (c *Catalog) scan(ctx context.Context, prefix, after string, limit int) ([]KeyValue, int64, error) {
-	wait := retryWait
-	for {
-		try, done := context.WithTimeout(ctx, tryTimeout)
-		kvs, rev, err := c.kv.Range(try, prefix, after, limit)
-		done()
-		if err == nil || definite(err) || sleep(ctx, wait) != nil {
-			return kvs, rev, err
+			return TxnResult{}, err
 		}
 		wait = min(2*wait, retryMax)
 	}

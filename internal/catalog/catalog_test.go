@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/kv"
 )
 
 func openCatalog(t testing.TB, kv KV) *Catalog {
@@ -60,7 +61,7 @@ func TestCatalog(t *testing.T) {
 	for name, run := range cases {
 		t.Run("memory/"+name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := NewMemory(MemoryOptions{})
+				m := kv.NewMemory(kv.MemoryOptions{})
 				defer m.Close()
 				a, b := openCatalog(t, m.Client("a")), openCatalog(t, m.Client("b"))
 				defer a.Close()
@@ -73,7 +74,7 @@ func TestCatalog(t *testing.T) {
 		for name, run := range cases {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
-				s := startEtcd(t, EtcdOptions{Dir: filepath.Join(privateDir(t), "etcd"), Name: "one", Log: testLog(t)})
+				s := startEtcd(t, kv.EtcdOptions{Dir: filepath.Join(privateDir(t), "etcd"), Name: "one", Log: testLog(t)})
 				defer s.Close()
 				a, b := openCatalog(t, s.KV()), openCatalog(t, s.KV())
 				defer a.Close()
@@ -435,7 +436,7 @@ func TestValidateName(t *testing.T) {
 // over after, and the first hears that its session is lost when it is back.
 func TestSessionLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(MemoryOptions{})
+		m := kv.NewMemory(kv.MemoryOptions{})
 		defer m.Close()
 		a, b := openCatalog(t, m.Client("a")), openCatalog(t, m.Client("b"))
 		defer a.Close()
@@ -489,7 +490,7 @@ func TestSessionLost(t *testing.T) {
 // used, and less than its lease lasts: it goes on as if nothing had been.
 func TestSessionSuspended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(MemoryOptions{})
+		m := kv.NewMemory(kv.MemoryOptions{})
 		defer m.Close()
 		a := openCatalog(t, m.Client("a"))
 		defer a.Close()
@@ -528,11 +529,11 @@ func TestUnknownOutcomes(t *testing.T) {
 func unknownOutcomes(t *testing.T, seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	var mu sync.Mutex
-	m := NewMemory(MemoryOptions{
-		Fault: func(_, op string) Fault {
+	m := kv.NewMemory(kv.MemoryOptions{
+		Fault: func(_, op string) kv.Fault {
 			mu.Lock()
 			defer mu.Unlock()
-			return Fault(max(0, rng.IntN(6)-3)) // LoseAsk or LoseReply one time in three
+			return kv.Fault(max(0, rng.IntN(6)-3)) // kv.LoseAsk or kv.LoseReply one time in three
 		},
 		WatchLag: func(string) time.Duration { return 50 * time.Millisecond },
 	})
@@ -583,7 +584,7 @@ func unknownOutcomes(t *testing.T, seed uint64) {
 // loads the state anew.
 func TestReload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := NewMemory(MemoryOptions{})
+		m := kv.NewMemory(kv.MemoryOptions{})
 		defer m.Close()
 		a, b := openCatalog(t, m.Client("a")), openCatalog(t, m.Client("b"))
 		defer a.Close()
@@ -608,7 +609,7 @@ func TestReload(t *testing.T) {
 
 // TestNewer refuses values of a newer format.
 func TestNewer(t *testing.T) {
-	m := NewMemory(MemoryOptions{})
+	m := kv.NewMemory(kv.MemoryOptions{})
 	defer m.Close()
 	kv := m.Client("a")
 	mustTxn(t, kv, Txn{Then: []Op{{Key: keyCluster, Value: []byte(`{"v":3,"d":{}}`)}}})

@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/kv"
 )
 
 // Certificates are listed as they are issued; what was issued until a revocation is void,
 // a server gets no new one and a user gets one that is later, and the servers' secrets go.
 func TestCertificates(t *testing.T) {
 	ctx := t.Context()
-	m := NewMemory(MemoryOptions{})
+	m := kv.NewMemory(kv.MemoryOptions{})
 	defer m.Close()
 	c := openCatalog(t, m.Client("a"))
 	defer c.Close()
@@ -70,7 +71,7 @@ func TestCertificates(t *testing.T) {
 
 // What has expired is forgotten, unless it was revoked.
 func TestExpiredCertificates(t *testing.T) {
-	m := NewMemory(MemoryOptions{})
+	m := kv.NewMemory(kv.MemoryOptions{})
 	defer m.Close()
 	c := openCatalog(t, m.Client("a"))
 	defer c.Close()
@@ -93,7 +94,7 @@ func TestExpiredCertificates(t *testing.T) {
 // for it that could come back; with a leaked one go the secrets that servers share.
 func TestAuthorities(t *testing.T) {
 	ctx := t.Context()
-	m := NewMemory(MemoryOptions{})
+	m := kv.NewMemory(kv.MemoryOptions{})
 	defer m.Close()
 	c := openCatalog(t, m.Client("a"))
 	defer c.Close()

@@ -3,8 +3,8 @@
 // small, typed, and lives in etcd (embedded or external); a memory twin, held
 // to the same contract tests, serves simulation.
 //
-// The layers: KV is an ordered store with transactions, watches and leases (Etcd,
-// Memory); Catalog gives it types and keeps a State up to date; Session is the
+// The layers: package kv is an ordered store with transactions, watches and
+// leases; Catalog gives it types and keeps a State up to date; Session is the
 // lease of a process. format.go draws the keys and values.
 //
 // Life of an ownership: a process opens a Session; Acquire raises the medium's
@@ -31,6 +31,10 @@
 //   - K6: A copyset changes its members only by a move, begun, marked and finished
 //     each from the record that it was decided from (moves.go). A set in a move
 //     is in no index, takes no new segment, and is listed again afterwards.
+//   - K7: Users cannot take etcd to its quota. Each record is bounded, what grows is
+//     admitted against a user's share and the store's limit (admit.go), and history is
+//     compacted by size as well as by age (kv.Maintainer). Sessions, heads and removals
+//     are never refused for that.
 //
-// Locks (Memory.mu, Session.mu) are held for memory work only and never nest.
+// Session.mu is held for memory work only.
 package catalog

@@ -98,7 +98,7 @@ func (c *Catalog) Abdicate(ctx context.Context, s *Session, name string) error {
 		_, _, err = c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Rev: got[0].Mod}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
 	}
 	if err != nil {
-		return fmt.Errorf("give up the office of %s: %w", name, err)
+		return fmt.Errorf("resign as %s: %w", name, err)
 	}
 	return nil
 }

@@ -25,7 +25,11 @@ import (
 //	/atoll/1/state/elect/<name>       * served: who was elected
 //	/atoll/1/state/copies/<n>           null: some medium wants n copies
 //	/atoll/1/state/codes/<k>+<m>        null: some medium wants shards of this code
+//	/atoll/1/state/defect/<16>/<code>   Defect of a medium
 //	/atoll/1/state/restored             Restored: not compared with the nodes yet
+//	/atoll/1/state/full               * Fullness: who may add nothing to the catalog
+//	/atoll/1/defragment               * null: an etcd member is being defragmented
+//	/atoll/1/backup/<lease>           * null: a backup is being read, which needs the history
 //	/atoll/1/disk/<32>                  NodeID of the disk
 //	/atoll/1/members/<8>-<8>-…          CopysetID of these members, ascending
 //	/atoll/1/last/node, …/last/copyset  the last number given out
@@ -41,6 +45,7 @@ import (
 //	/atoll/1/media/schedule/<16>        Schedule
 //	/atoll/1/media/dir/<path>/          Directory
 //	/atoll/1/media/usage/<user>/<16>    Usage: what a medium of the user takes
+//	/atoll/1/media/garbage/<16>         Usage: what a closed medium could give back
 //	/atoll/1/last/entry                 the last number reserved for media and directories
 //	/atoll/1/user/<name>                User
 //	/atoll/1/token/<id>                 a join token that was not used yet
@@ -74,7 +79,11 @@ const (
 	electPrefix    = statePrefix + "elect/"
 	copiesPrefix   = statePrefix + "copies/"
 	codesPrefix    = statePrefix + "codes/"
+	defectPrefix   = statePrefix + "defect/"
 	keyRestored    = statePrefix + "restored"
+	keyFull        = statePrefix + "full"
+	keyDefragment  = root + "defragment"
+	backupPrefix   = root + "backup/"
 	diskPrefix     = root + "disk/"
 	membersPrefix  = root + "members/"
 	keyLastNode    = root + "last/node"

@@ -66,7 +66,7 @@ func (c *Catalog) acquire(ctx context.Context, id atoll.MediumID, s *Session, id
 	defer done()
 	for range maxRaces {
 		if c.State().Restored != nil {
-			return Head{}, fmt.Errorf("acquire medium %v: the metadata come from a backup and are being compared with what the nodes hold: %w", id, atoll.ErrUnavailable)
+			return Head{}, fmt.Errorf("acquire medium %v: the metadata was restored from a backup and is being reconciled with the nodes: %w", id, atoll.ErrUnavailable)
 		}
 		h, ok, err := c.tryAcquire(ctx, id, s, idle, states)
 		if err != nil {
@@ -102,7 +102,7 @@ func (c *Catalog) tryAcquire(ctx context.Context, id atoll.MediumID, s *Session,
 	}
 	owner := h.Process
 	if idle && owner == s.ID() {
-		return Head{}, false, fmt.Errorf("owned by this process: %w", atoll.ErrBusy)
+		return Head{}, false, fmt.Errorf("this process is its primary: %w", atoll.ErrBusy)
 	}
 	h.Epoch++
 	h.Process = s.ID()
@@ -141,7 +141,7 @@ func busy(owner atoll.UUID, kv KeyValue) error {
 	if err := decode(kv, &p); err != nil {
 		return err
 	}
-	return fmt.Errorf("owned by process %v (pid %d on %s): %w", owner, p.PID, p.Host, atoll.ErrBusy)
+	return fmt.Errorf("its primary is process %v (pid %d on %s): %w", owner, p.PID, p.Host, atoll.ErrBusy)
 }
 
 // SwapHead replaces a head that was read, or acquired, at h.Rev, and returns it
@@ -175,7 +175,7 @@ func (c *Catalog) SwapHead(ctx context.Context, h Head, into ...atoll.CopysetID)
 		return h, nil
 	}
 	if err == nil {
-		if err = refused(h, res.Got[0]); res.Got[0].Mod == h.Rev && t.closed(&res) {
+		if err = refused(h, res.Got[0]); res.Got[0].Mod == h.Rev && closed(&t, &res) {
 			err = fmt.Errorf("the copyset has changed: %w", atoll.ErrBusy)
 		}
 	}
@@ -189,7 +189,7 @@ func refused(h Head, kv KeyValue) error {
 	case err != nil:
 		return err
 	case have.Epoch != h.Epoch:
-		return fmt.Errorf("epoch %v stands: %w", have.Epoch, atoll.ErrFenced)
+		return fmt.Errorf("the current epoch is %v: %w", have.Epoch, atoll.ErrFenced)
 	case have.Rev != h.Rev:
 		return atoll.ErrConflict
 	}
@@ -212,7 +212,7 @@ func (c *Catalog) unmoved(t *Txn, into []atoll.CopysetID) error {
 }
 
 // closed reports whether the condition of unmoved was what failed.
-func (t *Txn) closed(res *TxnResult) bool {
+func closed(t *Txn, res *TxnResult) bool {
 	for i, key := range t.Read {
 		for _, c := range t.If {
 			if c.Key == key && c.Kind == IfRev && strings.HasPrefix(key, copysetPrefix) && res.Got[i].Mod != c.Rev {

@@ -4,32 +4,9 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"sync"
 
 	"github.com/atollstore/atoll/internal/atoll"
 )
-
-// numberPool holds the numbers that a process has reserved and not given out.
-type numberPool struct {
-	mu         sync.Mutex
-	next, last uint64
-}
-
-func (p *numberPool) take() (uint64, bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.next == 0 || p.next > p.last {
-		return 0, false
-	}
-	p.next++
-	return p.next - 1, true
-}
-
-func (p *numberPool) put(next, last uint64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.next, p.last = next, last
-}
 
 // children walks over the direct children that the keys under base show: a key
 // "elem" is a medium, "elem/" a directory, and "elem/…" implies one. What lies
@@ -196,14 +173,24 @@ func (c *Catalog) DirectoryByNumber(ctx context.Context, number uint64) (Entry, 
 	}
 	ctx, done := bound(ctx)
 	defer done()
-	kvs, _, err := c.scan(ctx, dirPrefix, "", 0)
+	var found *Directory
+	_, err := c.walk(ctx, Scan{Prefix: dirPrefix}, false, func(page []KeyValue) error {
+		for _, kv := range page {
+			d, err := decodeDir(kv)
+			if err != nil {
+				return err
+			}
+			if d.Number == number {
+				found = d
+			}
+		}
+		return nil
+	})
 	if err != nil {
 		return Entry{}, fmt.Errorf("find directory %d: %w", number, err)
 	}
-	for _, kv := range kvs {
-		if d, err := decodeDir(kv); err != nil || d.Number == number {
-			return Entry{Path: d.Path, Dir: d}, err
-		}
+	if found != nil {
+		return Entry{Path: found.Path, Dir: found}, nil
 	}
 	return Entry{}, fmt.Errorf("find directory %d: %w", number, atoll.ErrNotExist)
 }

@@ -2,31 +2,20 @@ package catalog
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
+	"errors"
 	"fmt"
 	"log/slog"
-	"math/big"
-	"net"
 	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/atollstore/atoll/internal/host/hosttest"
+	"github.com/atollstore/atoll/internal/kv"
 )
 
 func TestMain(m *testing.M) {
-	if dir := os.Getenv("ATOLL_TEST_ETCD_CHILD"); dir != "" {
-		etcdChild(dir)
-		return
-	}
 	if socket := os.Getenv("ATOLL_TEST_OWNER_CHILD"); socket != "" {
 		ownerChild(socket)
 		return
@@ -68,95 +57,27 @@ func privateDir(t testing.TB) string {
 	return dir
 }
 
-func startEtcd(t testing.TB, opts EtcdOptions) *EtcdServer {
+func startEtcd(t testing.TB, opts kv.EtcdOptions) *kv.EtcdServer {
 	t.Helper()
-	s, err := StartEtcd(testContext(t), opts)
+	s, err := kv.StartEtcd(testContext(t), opts)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return s
 }
 
-// authority signs certificates and keeps them in a directory.
-type authority struct {
-	dir  string
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
-}
-
-func newAuthority(t testing.TB, dir string) *authority {
+func mustTxn(t *testing.T, kv KV, txn Txn) TxnResult {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	res, err := kv.Txn(testContext(t), txn)
 	if err != nil {
 		t.Fatal(err)
 	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test CA"},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
-	writePEM(t, filepath.Join(dir, "ca.pem"), "CERTIFICATE", der)
-	return &authority{dir, cert, key}
+	return res
 }
 
-func (a *authority) pool() *x509.CertPool {
-	pool := x509.NewCertPool()
-	pool.AddCert(a.cert)
-	return pool
-}
-
-// issue writes a key and a certificate for a server and a client.
-func (a *authority) issue(t testing.TB, name string) EtcdTLS {
+func wantErr(t *testing.T, err, kind error) {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
+	if !errors.Is(err, kind) {
+		t.Fatalf("error %v, want %v", err, kind)
 	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		KeyUsage:    x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, &key.PublicKey, a.key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	raw, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	tls := EtcdTLS{
-		Cert: filepath.Join(a.dir, name+".pem"),
-		Key:  filepath.Join(a.dir, name+".key"),
-		CA:   filepath.Join(a.dir, "ca.pem"),
-	}
-	writePEM(t, tls.Cert, "CERTIFICATE", der)
-	writePEM(t, tls.Key, "PRIVATE KEY", raw)
-	return tls
-}
-
-func writePEM(t testing.TB, path, kind string, der []byte) {
-	t.Helper()
-	if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func freeAddr(t testing.TB) string {
-	t.Helper()
-	port, err := hosttest.Ports(1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return fmt.Sprintf("127.0.0.1:%d", port)
 }

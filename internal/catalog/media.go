@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -21,7 +22,10 @@ func (c *Catalog) CreateMedium(ctx context.Context, m Medium) (Medium, error) {
 	if err != nil {
 		return Medium{}, fmt.Errorf("create medium: %w", err)
 	}
-	ctx, done := bound(ctx)
+	ctx, done, err := c.begin(ctx)
+	if err != nil {
+		return Medium{}, fmt.Errorf("create medium %q: %w", m.Name, err)
+	}
 	defer done()
 	if m.Number, err = c.number(ctx); err != nil {
 		return Medium{}, fmt.Errorf("create medium %q: %w", m.Name, err)
@@ -63,6 +67,9 @@ func (c *Catalog) fresh(m Medium) Medium {
 // above it are made before. When the transaction is not done, the medium's id was
 // taken, or something changed that its name needs.
 func (c *Catalog) create(ctx context.Context, w string, m Medium) (Txn, error) {
+	if err := cmp.Or(c.admitProps(nil, m), c.admitEntry(m.Owner)); err != nil {
+		return Txn{}, err
+	}
 	cmps, err := c.site(ctx, m.Name, m.Owner, true)
 	return Txn{
 		If: append(cmps, Cmp{Key: recordKey(m.ID)}, Cmp{Key: headKey(m.ID)}),
@@ -100,7 +107,7 @@ func checkMedium(m Medium) error {
 	}
 	p := m.Policy
 	if p.Replicas < 1 || p.Replicas > atoll.MaxCopies || p.MinReplicas < 0 || p.MinReplicas > p.Replicas {
-		return fmt.Errorf("medium %q with %d copies (at least %d): want 1 to %d: %w",
+		return fmt.Errorf("medium %q with %d replicas (at least %d): want 1 to %d: %w",
 			m.Name, p.Replicas, p.MinReplicas, atoll.MaxCopies, atoll.ErrInvalid)
 	}
 	if p.Data != 0 || p.Parity != 0 {
@@ -243,32 +250,47 @@ func (c *Catalog) records(ctx context.Context, names []KeyValue) ([]Medium, erro
 func (c *Catalog) Deleting(ctx context.Context, after atoll.MediumID, limit int) ([]Medium, error) {
 	ctx, done := bound(ctx)
 	defer done()
-	kvs, _, err := c.scan(ctx, deletePrefix, deleteKey(after), limit)
+	out, err := c.indexed(ctx, deletePrefix, after, limit, func(m Medium) bool { return m.State != MediumLive })
 	if err != nil {
 		return nil, fmt.Errorf("list media to delete: %w", err)
 	}
+	return out, nil
+}
+
+// indexed returns up to limit (0: all) of the media whose ids are keys under prefix,
+// after the given one. It skips those that are gone or fail keep by the time their
+// record is read, and goes on, so that fewer than limit means there are no more.
+func (c *Catalog) indexed(ctx context.Context, prefix string, after atoll.MediumID, limit int, keep func(Medium) bool) ([]Medium, error) {
 	var out []Medium
-	for _, kv := range kvs {
-		id, err := atoll.ParseMediumID(kv.Key[len(deletePrefix):])
+	for from := prefix + after.String(); ; {
+		want := max(0, limit-len(out))
+		kvs, _, err := c.scan(ctx, prefix, from, want)
 		if err != nil {
-			return nil, fmt.Errorf("list media to delete: %w", err)
+			return nil, err
 		}
-		got, err := c.read(ctx, recordKey(id))
-		if err != nil {
-			return nil, fmt.Errorf("list media to delete: %w", err)
+		for part := range slices.Chunk(kvs, maxTxnOps) {
+			keys := make([]string, len(part))
+			for i, kv := range part {
+				keys[i], from = recordPrefix+kv.Key[len(prefix):], kv.Key
+			}
+			got, err := c.read(ctx, keys...)
+			if err != nil {
+				return nil, err
+			}
+			for _, kv := range got {
+				m, err := decodeMedium(kv)
+				if err != nil && kv.Mod != 0 {
+					return nil, err
+				}
+				if err == nil && keep(m) {
+					out = append(out, m)
+				}
+			}
 		}
-		if got[0].Mod == 0 {
-			continue // removed meanwhile
-		}
-		m, err := decodeMedium(got[0])
-		if err != nil {
-			return nil, fmt.Errorf("list media to delete: %w", err)
-		}
-		if m.State != MediumLive {
-			out = append(out, m)
+		if want == 0 || len(kvs) < want || len(out) == limit {
+			return out, nil
 		}
 	}
-	return out, nil
 }
 
 // UpdateMedium replaces a record that was read at m.Rev and returns it with its
@@ -282,14 +304,17 @@ func (c *Catalog) UpdateMedium(ctx context.Context, m Medium) (Medium, error) {
 	if err := checkMedium(m); err != nil {
 		return Medium{}, fmt.Errorf("update medium: %w", err)
 	}
-	ctx, done := bound(ctx)
+	ctx, done, err := c.begin(ctx)
+	if err != nil {
+		return Medium{}, fmt.Errorf("update medium %q: %w", m.Name, err)
+	}
 	defer done()
 	old, kv, err := c.medium(ctx, m.ID)
 	if err == nil && old.Rev != m.Rev {
 		err = atoll.ErrConflict
 	}
 	if err == nil {
-		err = checkChange(old, m)
+		err = cmp.Or(checkChange(old, m), c.admitProps(old.Props, m))
 	}
 	if err == nil && m.State == MediumDeleting && old.State == MediumDetached {
 		err = c.unpinned(ctx, m.ID)

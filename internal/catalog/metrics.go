@@ -29,10 +29,10 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Help: "Times that the catalog did not answer in time whether the lease still holds, so that reads and writes waited."}),
 		reloads: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "atoll_meta_reloads_total",
-			Help: "Times the cluster's state was loaded anew because the watch broke."}),
+			Help: "Times the cluster's state was reloaded because the watch broke."}),
 		txn: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name:    "atoll_meta_txn_duration_seconds",
-			Help:    "Duration of catalog transactions, with repeats.",
+			Help:    "Duration of catalog transactions, with retries.",
 			Buckets: prometheus.ExponentialBuckets(0.0001, 2, 17)}),
 	}
 	reg.MustRegister(m.conflicts, m.unknown, m.lost, m.suspended, m.reloads, m.txn)

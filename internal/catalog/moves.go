@@ -108,7 +108,7 @@ func (s Copyset) started(m Move) (Copyset, error) {
 	case m.New == 0 || slices.Contains(s.Nodes, m.New):
 		return s, fmt.Errorf("node %v is a member already: %w", m.New, atoll.ErrInvalid)
 	case m.Old != 0 && !slices.Contains(s.Nodes, m.Old):
-		return s, fmt.Errorf("node %v is no member: %w", m.Old, atoll.ErrInvalid)
+		return s, fmt.Errorf("node %v is not a member: %w", m.Old, atoll.ErrInvalid)
 	case m.Old != 0 && s.Leaving(m.Old) || s.moveOf(m.New) >= 0:
 		return s, fmt.Errorf("one of the nodes is in a move: %w", atoll.ErrInvalid)
 	case m.Old == 0 && len(s.Nodes)+len(s.Moves) >= atoll.MaxCopies:

@@ -79,7 +79,7 @@ func ValidateVersionName(name string) error {
 	case strings.ContainsAny(name, "/@"):
 		return bad("contains \"/\" or \"@\"")
 	case name == "cur" || name == "last" || name == "release":
-		return bad("means something else already")
+		return bad("is a reserved name")
 	case name == "." || name == "..":
 		return bad("would be a directory's")
 	}
@@ -91,7 +91,7 @@ func ValidateVersionName(name string) error {
 		digits = digits && r >= '0' && r <= '9'
 	}
 	if digits {
-		return bad("is a number; versions have numbers of their own")
+		return bad("is a number; version numbers are assigned automatically")
 	}
 	return nil
 }

@@ -198,12 +198,11 @@ func (c *Catalog) ReportNode(ctx context.Context, s *Session, id atoll.NodeID, r
 }
 
 // WithdrawNode says that the session's process no longer serves a node: it
-// counts as down at once. Registering it again brings it back.
+// counts as down at once. Registering it again brings it back. After an error it
+// may be called again.
 func (c *Catalog) WithdrawNode(ctx context.Context, s *Session, id atoll.NodeID) error {
 	s.mu.Lock()
 	rev, serves := s.mu.serves[id]
-	delete(s.mu.serves, id)
-	delete(s.mu.reports, id)
 	s.mu.Unlock()
 	if !serves {
 		return nil
@@ -219,6 +218,12 @@ func (c *Catalog) WithdrawNode(ctx context.Context, s *Session, id atoll.NodeID)
 	if err != nil {
 		return fmt.Errorf("withdraw node %v: %w", id, err)
 	}
+	s.mu.Lock()
+	if s.mu.serves[id] == rev {
+		delete(s.mu.serves, id)
+		delete(s.mu.reports, id)
+	}
+	s.mu.Unlock()
 	c.await(ctx, res.Rev)
 	return nil
 }

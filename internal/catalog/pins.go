@@ -34,9 +34,11 @@ func (c *Catalog) CreateClone(ctx context.Context, m Medium, parent atoll.Medium
 	if err := checkMedium(m); err != nil {
 		return Medium{}, fmt.Errorf("create clone: %w", err)
 	}
-	ctx, done := bound(ctx)
+	ctx, done, err := c.begin(ctx)
+	if err != nil {
+		return Medium{}, fmt.Errorf("create clone %q of medium %v: %w", m.Name, parent, err)
+	}
 	defer done()
-	var err error
 	if m.Number, err = c.number(ctx); err != nil {
 		return Medium{}, fmt.Errorf("create clone %q of medium %v: %w", m.Name, parent, err)
 	}
@@ -69,10 +71,13 @@ func (c *Catalog) tryClone(ctx context.Context, m Medium, epoch atoll.Epoch) (Me
 	}
 	head, err := decodeHead(got[1])
 	if err == nil && head.Epoch != epoch {
-		err = fmt.Errorf("epoch %v stands: %w", head.Epoch, atoll.ErrFenced)
+		err = fmt.Errorf("the current epoch is %v: %w", head.Epoch, atoll.ErrFenced)
 	}
 	if err == nil && rec.Kind != m.Kind {
 		err = fmt.Errorf("a clone of a %s cannot be a %s: %w", rec.Kind, m.Kind, atoll.ErrInvalid)
+	}
+	if err == nil && len(rec.Ancestors) >= maxCloneDepth {
+		err = fmt.Errorf("it has %d ancestors, a clone may have %d; flatten it first: %w", len(rec.Ancestors), maxCloneDepth, atoll.ErrTooLarge)
 	}
 	if err != nil {
 		return m, false, err

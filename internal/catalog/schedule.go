@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -22,6 +24,9 @@ type Schedule struct {
 
 // SetSchedule records the schedule of a medium, or removes it if spec is empty.
 func (c *Catalog) SetSchedule(ctx context.Context, id atoll.MediumID, spec string) error {
+	if len(spec) > maxScheduleLen {
+		return fmt.Errorf("schedule of %d bytes: want at most %d: %w", len(spec), maxScheduleLen, atoll.ErrTooLarge)
+	}
 	ctx, done := bound(ctx)
 	defer done()
 	key := scheduleKey(id)
@@ -84,6 +89,16 @@ func (c *Catalog) NoteSchedule(ctx context.Context, s Schedule, followed map[str
 		last = map[string]time.Time{}
 	}
 	maps.Copy(last, followed)
+	if extra := len(last) - maxRuleTimes; extra > 0 { // forget rules of earlier specs
+		rules := slices.Sorted(maps.Keys(last))
+		slices.SortStableFunc(rules, func(a, b string) int { return last[a].Compare(last[b]) })
+		for _, rule := range rules {
+			if extra > 0 && !strings.Contains(s.Spec, strings.Replace(rule, "-", "=", 1)) {
+				delete(last, rule)
+				extra--
+			}
+		}
+	}
 	s.Last, s.NotBefore = last, notBefore
 	key, w := scheduleKey(s.Medium), c.mark()
 	res, ok, err := c.commit(ctx, w, Txn{If: []Cmp{{Key: key, Rev: s.Rev}}, Then: []Op{{Key: key, Value: encode(w, s)}}, Read: []string{key}})

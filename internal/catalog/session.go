@@ -42,15 +42,20 @@ type Session struct {
 	}
 }
 
-const (
-	renewEvery   = atoll.LeaseTTL / 6
-	renewTimeout = atoll.LeaseTTL / 3
-)
-
 // OpenSession records the process under a new lease. With a zero ID one is
 // drawn: an ID belongs to one session, not to a machine. ErrBusy when the ID is
 // in use. ctx bounds the opening only.
 func (c *Catalog) OpenSession(ctx context.Context, p Process) (*Session, error) {
+	for try := 1; ; try++ {
+		s, err := c.openSession(ctx, p)
+		// On a stalled disk the lease can expire before the record is written.
+		if !errors.Is(err, atoll.ErrNotExist) || try == 3 {
+			return s, err
+		}
+	}
+}
+
+func (c *Catalog) openSession(ctx context.Context, p Process) (*Session, error) {
 	ctx, done := bound(ctx)
 	defer done()
 	if p.ID.IsZero() {
@@ -101,7 +106,8 @@ func (s *Session) grant(ctx context.Context) (LeaseID, error) {
 			s.valid.Store(int64(start + atoll.LeaseUse))
 			return id, nil
 		}
-		if definite(err) || sleep(ctx, wait) != nil {
+		// A NOSPACE alarm is cleared within seconds.
+		if definite(err) && !errors.Is(err, atoll.ErrNoSpace) || sleep(ctx, wait) != nil {
 			return 0, err
 		}
 	}
@@ -269,7 +275,7 @@ func (s *Session) renew(ctx context.Context) {
 			s.extend(start)
 			if suspended {
 				suspended = false
-				s.c.log.InfoContext(ctx, "session goes on", "process", s.proc.ID)
+				s.c.log.InfoContext(ctx, "session resumed", "process", s.proc.ID)
 			}
 			t.Reset(renewEvery - (time.Since(s.base)-start)%renewEvery)
 		default:

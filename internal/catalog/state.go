@@ -23,9 +23,11 @@ type State struct {
 	Codes     map[Code]bool         // codes that media want
 	// Certificates are those of servers and users, by Certificate.Subject.
 	Certificates map[string]Certificate
-	Authorities  Authorities // zero until the first one is replaced
-	Restored     *Restored   // the metadata come from a backup; nil once they were compared with the nodes
-	Rev          int64       // of the last change seen
+	Defects      map[DefectKey]Defect // what was found wrong with media
+	Authorities  Authorities          // zero until the first one is replaced
+	Restored     *Restored            // the metadata come from a backup; nil once they were compared with the nodes
+	Fullness     Fullness             // who may add nothing to the catalog
+	Rev          int64                // of the last change seen
 }
 
 // view is a State together with the channel that closes when it is replaced.
@@ -173,6 +175,7 @@ func newView(r *raw) (*view, error) {
 		Rev:       r.rev,
 
 		Certificates: make(map[string]Certificate),
+		Defects:      make(map[DefectKey]Defect),
 	}}
 	for _, kv := range r.kvs {
 		if err := v.set(r, kv); err != nil {
@@ -188,13 +191,15 @@ func newView(r *raw) (*view, error) {
 // clone copies the maps that the events are going to change.
 func (v *view) clone(events []KeyEvent) *view {
 	n := &view{State: v.State, next: make(chan struct{})}
-	var nodes, sets, certs bool
+	var nodes, sets, certs, defects bool
 	for _, ev := range events {
 		switch {
 		case strings.HasPrefix(ev.Key, copysetPrefix):
 			sets = true
 		case strings.HasPrefix(ev.Key, certPrefix):
 			certs = true
+		case strings.HasPrefix(ev.Key, defectPrefix):
+			defects = true
 		default:
 			nodes = true
 		}
@@ -205,6 +210,9 @@ func (v *view) clone(events []KeyEvent) *view {
 	}
 	if sets {
 		n.Copysets = maps.Clone(v.Copysets)
+	}
+	if defects {
+		n.Defects = maps.Clone(v.Defects)
 	}
 	if certs {
 		n.Certificates = maps.Clone(v.Certificates)
@@ -243,6 +251,9 @@ func (v *view) set(r *raw, kv KeyValue) error {
 		err := decode(kv, &r)
 		v.Restored = &r
 		return err
+	case key == keyFull:
+		v.Fullness = Fullness{}
+		return decode(kv, &v.Fullness)
 	case key == keyAuthorities:
 		var a Authorities
 		err := decode(kv, &a)
@@ -267,6 +278,14 @@ func (v *view) set(r *raw, kv KeyValue) error {
 	case strings.HasPrefix(key, certPrefix):
 		c, err := decodeCertificate(kv)
 		v.Certificates[strings.TrimPrefix(key, certPrefix)] = c
+		return err
+	case strings.HasPrefix(key, defectPrefix):
+		var d Defect
+		k, err := parseDefectKey(key)
+		if err == nil {
+			err = decode(kv, &d)
+		}
+		v.Defects[k] = d
 		return err
 	case strings.HasPrefix(key, electPrefix):
 		var s served
@@ -294,6 +313,8 @@ func (v *view) unset(r *raw, key string) {
 	switch {
 	case key == keyRestored:
 		v.Restored = nil
+	case key == keyFull:
+		v.Fullness = Fullness{}
 	case strings.HasPrefix(key, nodePrefix):
 		if id, err := number(key, nodePrefix); err == nil {
 			delete(v.Nodes, atoll.NodeID(id))
@@ -309,6 +330,10 @@ func (v *view) unset(r *raw, key string) {
 		}
 	case strings.HasPrefix(key, certPrefix):
 		delete(v.Certificates, strings.TrimPrefix(key, certPrefix))
+	case strings.HasPrefix(key, defectPrefix):
+		if k, err := parseDefectKey(key); err == nil {
+			delete(v.Defects, k)
+		}
 	case strings.HasPrefix(key, electPrefix):
 		delete(v.Leaders, strings.TrimPrefix(key, electPrefix))
 	case strings.HasPrefix(key, copiesPrefix):

@@ -19,12 +19,16 @@ func (c *Catalog) AddToken(ctx context.Context, rec pki.TokenRecord) error {
 	if err != nil {
 		return fmt.Errorf("record join token %s: %w", rec.ID, err)
 	}
+	valid := 0
 	for _, o := range old {
-		if o.Expires.Before(rec.Created) {
-			if err := c.DropToken(ctx, o.ID); err != nil {
-				return err
-			}
+		if !o.Expires.Before(rec.Created) {
+			valid++
+		} else if err := c.DropToken(ctx, o.ID); err != nil {
+			return err
 		}
+	}
+	if valid >= maxTokens {
+		return fmt.Errorf("record join token %s: %d are unused; revoke some or let them expire: %w", rec.ID, valid, atoll.ErrTooLarge)
 	}
 	w := c.mark()
 	_, ok, err := c.commit(ctx, w, Txn{
@@ -117,7 +121,7 @@ func (c *Catalog) UseToken(ctx context.Context, t pki.Token, now time.Time) (pki
 	}
 	_, _, err = c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Rev: res.Rev}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
 	if err != nil {
-		c.log.WarnContext(ctx, "used join token not removed; it is worth nothing", "token", t.ID, "err", err)
+		c.log.WarnContext(ctx, "used join token not removed; it cannot be used again", "token", t.ID, "err", err)
 	}
 	return rec, nil
 }

@@ -3,7 +3,7 @@ package catalog
 import (
 	"context"
 	"fmt"
-	"slices"
+	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -22,7 +22,10 @@ type Trash struct {
 // name is free, nobody can acquire it, and it can be restored until it is purged.
 // ErrBusy while a live process owns it, ErrConflict when it was changed since.
 func (c *Catalog) TrashMedium(ctx context.Context, m Medium, note Trash) (Medium, error) {
-	ctx, done := bound(ctx)
+	ctx, done, err := c.begin(ctx)
+	if err != nil {
+		return Medium{}, fmt.Errorf("move %q to the trash: %w", m.Name, err)
+	}
 	defer done()
 	w := c.mark()
 	name := nameKey(m.Name)
@@ -47,6 +50,9 @@ func (c *Catalog) TrashMedium(ctx context.Context, m Medium, note Trash) (Medium
 func (c *Catalog) discard(ctx context.Context, w string, m Medium, note Trash) ([]Cmp, []Op, Medium, error) {
 	if note.Removed.IsZero() {
 		note.Removed = now()
+	}
+	if len(note.Source) > maxTrashSource {
+		note.Source = strings.ToValidUTF8(note.Source[:maxTrashSource], "")
 	}
 	got, err := c.read(ctx, headKey(m.ID))
 	if err != nil {
@@ -79,34 +85,14 @@ func (c *Catalog) discard(ctx context.Context, w string, m Medium, note Trash) (
 func (c *Catalog) Trashed(ctx context.Context, after atoll.MediumID, limit int) ([]Medium, error) {
 	ctx, done := bound(ctx)
 	defer done()
-	kvs, _, err := c.scan(ctx, trashPrefix, trashKey(after), limit)
+	out, err := c.indexed(ctx, trashPrefix, after, limit, func(m Medium) bool { return m.State == MediumTrashed && m.Trash != nil })
 	if err != nil {
 		return nil, fmt.Errorf("list the trash: %w", err)
-	}
-	var out []Medium
-	for part := range slices.Chunk(kvs, maxTxnOps) {
-		keys := make([]string, len(part))
-		for i, kv := range part {
-			keys[i] = recordPrefix + kv.Key[len(trashPrefix):]
-		}
-		got, err := c.read(ctx, keys...)
-		if err != nil {
-			return nil, fmt.Errorf("list the trash: %w", err)
-		}
-		for _, kv := range got {
-			m, err := decodeMedium(kv)
-			if err != nil && kv.Mod != 0 {
-				return nil, fmt.Errorf("list the trash: %w", err)
-			}
-			if err == nil && m.State == MediumTrashed && m.Trash != nil { // not restored or purged meanwhile
-				out = append(out, m)
-			}
-		}
 	}
 	return out, nil
 }
 
-// TrashNotes returns the notes on all media in the trash, in one request.
+// TrashNotes returns the notes on all media in the trash.
 func (c *Catalog) TrashNotes(ctx context.Context) (map[atoll.MediumID]Trash, error) {
 	ctx, done := bound(ctx)
 	defer done()
@@ -157,7 +143,10 @@ func (c *Catalog) PurgeMedium(ctx context.Context, id atoll.MediumID) (Medium, e
 
 // leaveTrash changes the record of a medium in the trash and takes it out.
 func (c *Catalog) leaveTrash(ctx context.Context, id atoll.MediumID, verb string, change func(*Medium, string, *Txn) error) (Medium, error) {
-	ctx, done := bound(ctx)
+	ctx, done, err := c.begin(ctx)
+	if err != nil {
+		return Medium{}, fmt.Errorf("%s medium %v: %w", verb, id, err)
+	}
 	defer done()
 	for range maxRaces {
 		m, kv, err := c.medium(ctx, id)

@@ -1,10 +1,13 @@
 package catalog
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"slices"
 	"strings"
 	"time"
 
@@ -65,6 +68,25 @@ func decodeDir(kv KeyValue) (*Directory, error) {
 	return d, err
 }
 
+// decodedDir is a directory together with the value that it was decoded from.
+type decodedDir struct {
+	value []byte
+	dir   Directory
+}
+
+// directory is decodeDir that remembers its last result: a burst of calls in one
+// directory reads the same record again and again.
+func (c *Catalog) directory(kv KeyValue) (*Directory, error) {
+	if last := c.lastDir.Load(); last != nil && last.dir.Rev == kv.Mod && bytes.Equal(last.value, kv.Value) {
+		return new(last.dir), nil
+	}
+	d, err := decodeDir(kv)
+	if err == nil {
+		c.lastDir.Store(&decodedDir{kv.Value, *d})
+	}
+	return d, err
+}
+
 // ValidateDirectory checks the path of a directory by the rules of names.
 func ValidateDirectory(path string) error { return ValidateName(path + "/x") }
 
@@ -76,15 +98,16 @@ func (c *Catalog) site(ctx context.Context, name, owner string, parents bool) ([
 	free := []Cmp{{Key: nameKey(name)}, {Key: dirKey(name)}}
 	parent := ParentPath(name)
 	for range maxRaces {
-		got, err := c.read(ctx, nameKey(name), dirKey(name), nameKey(parent), dirKey(parent))
+		res, err := c.query(ctx, Txn{Read: []string{nameKey(name), dirKey(name), nameKey(parent), dirKey(parent)}, Scan: firstBelow(name)})
 		if err != nil {
 			return nil, err
 		}
+		got := res.Got
 		if got[0].Mod != 0 || got[1].Mod != 0 {
 			return nil, fmt.Errorf("%q: %w", name, atoll.ErrExist)
 		}
-		if implied, err := c.occupied(ctx, name); err != nil || implied {
-			return nil, errors.Join(err, fmt.Errorf("%q is a directory: %w", name, atoll.ErrExist))
+		if anyFound(res) {
+			return nil, fmt.Errorf("%q is a directory: %w", name, atoll.ErrExist)
 		}
 		if parent == "" {
 			return free, nil
@@ -98,7 +121,7 @@ func (c *Catalog) site(ctx context.Context, name, owner string, parents bool) ([
 				return append(free, Cmp{Key: got[3].Key, Rev: got[3].Mod}), nil
 			}
 		case got[2].Mod != 0:
-			return nil, fmt.Errorf("%q is no directory: %w", parent, atoll.ErrInvalid)
+			return nil, fmt.Errorf("%q is not a directory: %w", parent, atoll.ErrInvalid)
 		default:
 			if err := c.makeParent(ctx, parent, owner, parents); err != nil {
 				return nil, err
@@ -130,7 +153,7 @@ func (c *Catalog) makeParent(ctx context.Context, path, owner string, wanted boo
 // stay takes the mark of a removal from a directory. It returns its key as it is
 // then, with Mod 0 when somebody was faster.
 func (c *Catalog) stay(ctx context.Context, kv KeyValue) (KeyValue, error) {
-	d, err := decodeDir(kv)
+	d, err := c.directory(kv)
 	if err != nil || !d.Leaving {
 		return kv, err
 	}
@@ -147,14 +170,18 @@ func (c *Catalog) stay(ctx context.Context, kv KeyValue) (KeyValue, error) {
 
 // occupied reports whether anything lies in the directory path.
 func (c *Catalog) occupied(ctx context.Context, path string) (bool, error) {
-	for _, prefix := range []string{namePrefix, dirPrefix} {
-		base := prefix + path + "/"
-		kvs, _, err := c.scan(ctx, base, base, 1)
-		if err != nil || len(kvs) > 0 {
-			return len(kvs) > 0, err
-		}
-	}
-	return false, nil
+	res, err := c.query(ctx, Txn{Scan: firstBelow(path)})
+	return anyFound(res), err
+}
+
+// firstBelow asks for the first medium and the first directory in path.
+func firstBelow(path string) []Scan {
+	names, dirs := nameKey(path)+"/", dirKey(path)
+	return []Scan{{Prefix: names, After: names, Limit: 1}, {Prefix: dirs, After: dirs, Limit: 1}}
+}
+
+func anyFound(res TxnResult) bool {
+	return slices.ContainsFunc(res.Scanned, func(kvs []KeyValue) bool { return len(kvs) > 0 })
 }
 
 // MakeDirectory makes a directory. With parents it makes what is missing above
@@ -165,7 +192,10 @@ func (c *Catalog) MakeDirectory(ctx context.Context, path, owner string, parents
 	if err := ValidateDirectory(path); err != nil {
 		return Directory{}, err
 	}
-	ctx, done := bound(ctx)
+	ctx, done, err := c.begin(ctx)
+	if err != nil {
+		return Directory{}, fmt.Errorf("make directory %q: %w", path, err)
+	}
 	defer done()
 	d, err := c.makeDirectory(ctx, path, owner, parents, false)
 	if errors.Is(err, atoll.ErrExist) && parents {
@@ -197,6 +227,7 @@ func (c *Catalog) makeDirectory(ctx context.Context, path, owner string, parents
 			cmps, err = c.above(ctx, path)
 		} else {
 			cmps, err = c.site(ctx, path, owner, parents)
+			err = cmp.Or(err, c.admitEntry(owner))
 		}
 		if err != nil {
 			return Directory{}, err
@@ -233,7 +264,10 @@ func (c *Catalog) RemoveDirectory(ctx context.Context, path string) error {
 	if err := ValidateDirectory(path); err != nil {
 		return err
 	}
-	ctx, done := bound(ctx)
+	ctx, done, err := c.begin(ctx)
+	if err != nil {
+		return fmt.Errorf("remove directory %q: %w", path, err)
+	}
 	defer done()
 	for range maxRaces {
 		ok, err := c.tryRemove(ctx, path)
@@ -263,7 +297,7 @@ func (c *Catalog) tryRemove(ctx context.Context, path string) (bool, error) {
 		return false, full // something lies in it, or it would not be there
 	}
 	if busy, err := c.occupied(ctx, path); err != nil || busy {
-		return false, errors.Join(err, full)
+		return false, cmp.Or(err, full)
 	}
 	d := *e.Dir
 	d.Leaving = true
@@ -275,7 +309,7 @@ func (c *Catalog) tryRemove(ctx context.Context, path string) (bool, error) {
 	}
 	if busy, err := c.occupied(ctx, path); err != nil || busy {
 		_, serr := c.stay(ctx, KeyValue{Key: key, Value: encode(w, d), Mod: res.Rev})
-		return false, errors.Join(err, serr, full)
+		return false, errors.Join(cmp.Or(err, full), serr)
 	}
 	_, ok, err = c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Rev: res.Rev}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
 	return ok, err
@@ -308,12 +342,15 @@ func (c *Catalog) entry(ctx context.Context, path string) (Entry, error) {
 		}
 		switch {
 		case got[1].Mod != 0:
-			d, err := decodeDir(got[1])
+			d, err := c.directory(got[1])
 			return Entry{Path: path, Dir: d}, err
 		case got[0].Mod != 0:
 			media, err := c.records(ctx, got[:1])
-			if err != nil || len(media) == 1 {
-				return Entry{Path: path, Medium: &media[0]}, err
+			if err != nil {
+				return Entry{}, err
+			}
+			if len(media) == 1 {
+				return Entry{Path: path, Medium: &media[0]}, nil
 			}
 			continue // renamed or removed between the two reads
 		}
@@ -338,7 +375,7 @@ func (c *Catalog) SetDirectoryOwner(ctx context.Context, path, owner string) (Di
 		switch {
 		case err != nil:
 		case path == "" || e.Dir == nil:
-			err = fmt.Errorf("it is no directory that can have another owner: %w", atoll.ErrInvalid)
+			err = fmt.Errorf("it is not a directory whose owner can be changed: %w", atoll.ErrInvalid)
 		case e.Dir.Rev == 0:
 			err = c.makeParent(ctx, path, rootOwner, false)
 			if err == nil {
@@ -377,7 +414,10 @@ func (c *Catalog) RenameMedium(ctx context.Context, m Medium, to string, o Renam
 	if err := ValidateName(to); err != nil {
 		return Medium{}, nil, err
 	}
-	ctx, done := bound(ctx)
+	ctx, done, err := c.begin(ctx)
+	if err != nil {
+		return Medium{}, nil, fmt.Errorf("rename %q to %q: %w", m.Name, to, err)
+	}
 	defer done()
 	for range maxRaces {
 		out, old, ok, err := c.tryRename(ctx, m, to, o)
@@ -413,6 +453,9 @@ func (c *Catalog) tryRename(ctx context.Context, m Medium, to string, o RenameOp
 	cmps, err := c.site(ctx, to, m.Owner, !o.NoParents)
 	if errors.Is(err, atoll.ErrExist) && o.Replace != nil {
 		cmps, old, err = c.replaced(ctx, w, to, m.ID, *o.Replace, &t)
+		if errors.Is(err, atoll.ErrNotExist) {
+			return m, nil, false, nil // it was removed since: the name is free
+		}
 	}
 	if err != nil {
 		return m, nil, false, err
@@ -434,43 +477,9 @@ func (c *Catalog) replaced(ctx context.Context, w, name string, by atoll.MediumI
 		return nil, nil, fmt.Errorf("%q is a directory: %w", name, atoll.ErrExist)
 	}
 	if e.Medium.ID == by {
-		return nil, nil, fmt.Errorf("somebody else has just given it that name: %w", atoll.ErrConflict)
+		return nil, nil, fmt.Errorf("the name was taken concurrently: %w", atoll.ErrConflict)
 	}
 	cmps, ops, old, err := c.discard(ctx, w, *e.Medium, note)
 	t.Then = append(t.Then, ops...)
 	return cmps, &old, err
-}
-
-// numberBlock is how many numbers a process reserves at a time.
-const numberBlock = 16
-
-// number draws a small number that no entry of the tree had before.
-func (c *Catalog) number(ctx context.Context) (uint64, error) {
-	if n, ok := c.numbers.take(); ok {
-		return n, nil
-	}
-	for range maxRaces {
-		got, err := c.read(ctx, keyLastEntry)
-		if err != nil {
-			return 0, err
-		}
-		var last uint64
-		if got[0].Mod != 0 {
-			if err := decode(got[0], &last); err != nil {
-				return 0, err
-			}
-		}
-		w := c.mark()
-		_, ok, err := c.commit(ctx, w, Txn{
-			If: []Cmp{{Key: keyLastEntry, Rev: got[0].Mod}}, Then: []Op{{Key: keyLastEntry, Value: encode(w, last+numberBlock)}}, Read: []string{keyLastEntry},
-		})
-		if err != nil {
-			return 0, err
-		}
-		if ok {
-			c.numbers.put(last+2, last+numberBlock)
-			return last + 1, nil
-		}
-	}
-	return 0, fmt.Errorf("draw a number: %w", atoll.ErrConflict)
 }

@@ -139,18 +139,22 @@ const (
 
 // Process is a running server. Its record lives as long as its lease.
 type Process struct {
-	ID      atoll.UUID `json:"id"`
-	Host    string     `json:"host"`
-	PID     int        `json:"pid"`
-	Roles   []string   `json:"roles"`
-	API     string     `json:"api"`           // address of its control API
-	NBD     string     `json:"nbd,omitempty"` // address of its NBD server
-	Wire    string     `json:"wire,omitempty"`
-	Member  string     `json:"member,omitempty"` // as its certificate names it
-	Version string     `json:"version"`
-	Level   int        `json:"level,omitempty"` // newest format level that it knows
-	Started time.Time  `json:"started"`
-	Duty    Duty       `json:"duty,omitzero"`
+	ID      atoll.UUID   `json:"id"`
+	Host    string       `json:"host"`
+	PID     int          `json:"pid"`
+	Roles   []string     `json:"roles"`
+	API     string       `json:"api"`           // address of its control API
+	NBD     string       `json:"nbd,omitempty"` // address of its NBD server
+	Wire    string       `json:"wire,omitempty"`
+	Member  string       `json:"member,omitempty"` // as its certificate names it
+	Version string       `json:"version"`
+	Level   int          `json:"level,omitempty"`  // newest format level that it knows
+	Copies  int          `json:"copies,omitempty"` // its --replicas; 0 if not set
+	Started time.Time    `json:"started"`
+	Duty    Duty         `json:"duty,omitzero"`
+	Space   ProcessSpace `json:"space,omitzero"`
+	// Problems are what only this process can see, the worst first.
+	Problems []Problem `json:"problems,omitempty"`
 }
 
 // Duty is what a server has to do as an owner, as it last said.
@@ -225,7 +229,19 @@ type Policy struct {
 	// is not encoded yet.
 	Data   int `json:"data,omitempty"`
 	Parity int `json:"parity,omitempty"`
+	// Origin says why Replicas is below the usual three; empty where it is not, and
+	// in records whose writer did not say.
+	Origin PolicyOrigin `json:"origin,omitempty"`
 }
+
+// PolicyOrigin says where a small number of replicas comes from.
+type PolicyOrigin string
+
+// Origins of a number of replicas.
+const (
+	OriginFewNodes PolicyOrigin = "few-nodes" // the default of a small cluster; it rises when nodes join
+	OriginChosen   PolicyOrigin = "chosen"    // a user or a setting asked for it
+)
 
 // IsCoded reports whether sealed segments are kept as shards.
 func (p Policy) IsCoded() bool { return p.Data != 0 }
@@ -300,7 +316,9 @@ type Medium struct {
 	Ancestors []Ancestor `json:"ancestors,omitempty"`
 	Number    uint64     `json:"number,omitempty"` // small, never given out twice; 0 on media from before there were any
 	Trash     *Trash     `json:"trash,omitempty"`  // in state MediumTrashed
-	Rev       int64      `json:"-"`
+	// FormerCodes are the codes of earlier policies, of which the medium may still hold shards.
+	FormerCodes []Code `json:"formerCodes,omitempty"`
+	Rev         int64  `json:"-"`
 }
 
 // Base returns the medium's first own ordinal.

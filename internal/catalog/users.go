@@ -103,6 +103,9 @@ func (c *Catalog) CreateUser(ctx context.Context, u User) (User, error) {
 	if err := CheckUserName(u.Name); err != nil {
 		return User{}, err
 	}
+	if err := c.admit(Root); err != nil && u.Name != Root {
+		return User{}, fmt.Errorf("record user %q: %w", u.Name, err)
+	}
 	if u.Created.IsZero() {
 		u.Created = now()
 	}

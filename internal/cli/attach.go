@@ -2,124 +2,178 @@ package cli
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
-	"runtime"
+	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
+	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/gateway/blockdev"
-	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/transfer"
+	"github.com/atollstore/atoll/internal/cli/client"
+	"github.com/atollstore/atoll/internal/replay"
 )
 
-// attachment is what "volume attach" leaves in the runtime directory, so that
+// Attachment is what "volume attach" leaves in the runtime directory, so that
 // "volume detach" finds it.
-type attachment struct {
+type Attachment struct {
 	Volume string `json:"volume"`
 	Device string `json:"device"`
 	Way    string `json:"way"`
 	Mount  string `json:"mount,omitempty"`
 	PID    int    `json:"pid"`
+
+	ID        string `json:"id,omitempty"` // in the volume's record, if that lists it
+	ReadOnly  bool   `json:"readOnly,omitempty"`
+	Exclusive bool   `json:"exclusive,omitempty"`
 }
 
-func attachDir() string { return filepath.Join(api.RuntimeDir(), "attach") }
+// AttachDir is the directory in which attachments are recorded.
+func AttachDir() string { return filepath.Join(api.RuntimeDir(), "attach") }
 
-// attachFile is where an attachment of a volume is noted.
-func attachFile(volume string) string {
-	return filepath.Join(attachDir(), strings.ReplaceAll(volume, "/", "%")+".json")
+// AttachFile is where an attachment of a volume is noted.
+func AttachFile(volume string) string {
+	return filepath.Join(AttachDir(), strings.ReplaceAll(volume, "/", "%")+".json")
 }
 
 // attachLog is what the helper of a volume says. It stays only after an error.
 func attachLog(volume string) string {
-	return strings.TrimSuffix(attachFile(volume), ".json") + ".log"
+	return strings.TrimSuffix(AttachFile(volume), ".json") + ".log"
 }
 
-type attachOptions struct {
+// AttachOptions say how a volume is made a block device.
+type AttachOptions struct {
 	mkfs, mount string
-	driver      string
-	readOnly    bool
+	Driver      string
+	ReadOnly    bool
 	foreground  bool
+
+	Exclusive bool          // no other machine may attach it writable meanwhile
+	Force     bool          // fence its other attachments
+	IOTimeout time.Duration // how long requests wait for the volume; 0 is the default
+
+	sectorBytes   int  // 0: by the volume's contents
+	replayJournal bool // of a read-only device's file system, in memory
 }
 
 // How a block device can be made.
 const (
-	driverAny  = "any" // the first that works
+	DriverAny  = "any" // the first that works
 	driverNBD  = "nbd"
 	driverFUSE = "fuse"
 )
 
-// kernelConns is how many connections the kernel gets at most. Each is a queue,
-// and the kernel makes no more queues than processors.
-const kernelConns = 4
+// MaxIOTimeout bounds --io-timeout.
+const MaxIOTimeout = 1000 * time.Hour
 
 func (a *App) volumeAttach() *cobra.Command {
-	var o attachOptions
+	var o AttachOptions
 	cmd := &cobra.Command{
 		Use:   "attach NAME[@VERSION]",
-		Short: "Make a local block device of a volume (root)",
-		Long: `Make a local block device of a volume, with the kernel's NBD driver where there
-is one, else with a FUSE file and a loop device. --mkfs makes a file system if
-the volume has none; --mount mounts it. A helper process serves the device until
-"atoll volume detach". Flushes of the device are durable on all copies. When the
-server goes, the kernel's device fails; attach again then. A version becomes a
-device that cannot be written.`,
+		Short: "Attach a volume as a local block device (needs root)",
+		Long: `Attach a volume as a local block device, using the kernel's NBD driver if
+available, otherwise a FUSE file and a loop device. A helper process serves the
+device until "atoll volume detach". A flush of the device is durable on all
+replicas. While a server restarts or fails over, requests wait, for at most
+--io-timeout. A version is attached read-only.
+
+--mkfs formats a volume that holds only zeros, keeps an existing file system,
+and refuses a volume with any other data. --mount mounts the file system, and
+implies --exclusive unless the device is read-only.`,
 		Example: "  sudo atoll volume attach disk1\n  sudo atoll volume attach disk1 --mkfs ext4 --mount /mnt/d",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if os.Getuid() != 0 {
-				return api.WithHint(fmt.Errorf("attach makes a block device: %w", atoll.ErrDenied), "run it as root: sudo atoll volume attach "+args[0])
+				return api.WithHint(fmt.Errorf("attach needs root to create a block device: %w", atoll.ErrDenied), "run it as root: sudo atoll volume attach "+args[0])
 			}
-			o.readOnly = o.readOnly || strings.Contains(args[0], "@")
-			if o.mkfs != "" && o.readOnly {
-				return usagef("--mkfs and --read-only contradict each other")
+			o.ReadOnly = o.ReadOnly || strings.Contains(args[0], "@")
+			if o.mkfs != "" && o.ReadOnly {
+				return client.Usagef("--mkfs cannot be combined with --read-only")
 			}
-			if o.driver != driverAny && o.driver != driverNBD && o.driver != driverFUSE {
-				return usagef("unknown --driver %q; want any, nbd or fuse", o.driver)
+			if o.Driver != DriverAny && o.Driver != driverNBD && o.Driver != driverFUSE {
+				return client.Usagef("unknown --driver %q; want any, nbd or fuse", o.Driver)
+			}
+			if o.IOTimeout < time.Second || o.IOTimeout > MaxIOTimeout {
+				return client.Usagef("--io-timeout %v: want 1s to %v", o.IOTimeout, MaxIOTimeout)
+			}
+			if o.sectorBytes != 0 && o.sectorBytes != 512 && o.sectorBytes != 4096 {
+				return client.Usagef("--sector-size %d: want 512 or 4096", o.sectorBytes)
+			}
+			if o.ReadOnly && (o.Exclusive || o.Force) {
+				return client.Usagef("--exclusive and --force are for writable devices")
+			}
+			if o.foreground && (o.mkfs != "" || o.mount != "") {
+				a.Hint("--foreground only serves the device: --mkfs and --mount have no effect")
 			}
 			if o.foreground {
 				return a.serveAttachment(cmd, volumeName(args[0]), o)
 			}
-			return a.attach(cmd, volumeName(args[0]), o)
+			return a.Attach(cmd, volumeName(args[0]), o)
 		},
 	}
-	cmd.Flags().StringVar(&o.mkfs, "mkfs", "", "make this file system (ext4, xfs…) unless there is one")
-	cmd.Flags().StringVar(&o.mount, "mount", "", "mount it on this directory (made if absent)")
-	cmd.Flags().BoolVar(&o.readOnly, "read-only", false, "refuse writes")
-	cmd.Flags().StringVar(&o.driver, "driver", driverAny, "nbd (the kernel's), fuse (with a loop device) or any that works")
+	cmd.Flags().StringVar(&o.mkfs, "mkfs", "", "create this file system (ext4, xfs…) if the volume is blank")
+	cmd.Flags().StringVar(&o.mount, "mount", "", "mount the device on this directory (created if missing)")
+	cmd.Flags().BoolVar(&o.ReadOnly, "read-only", false, "attach read-only")
+	cmd.Flags().StringVar(&o.Driver, "driver", DriverAny, "nbd (kernel driver), fuse (with a loop device) or any")
+	cmd.Flags().BoolVar(&o.Exclusive, "exclusive", false, "be the volume's only writable device on all machines")
+	cmd.Flags().BoolVar(&o.Force, "force", false, forceUsage)
+	cmd.Flags().DurationVar(&o.IOTimeout, "io-timeout", replay.DefaultTimeout, "how long requests wait for an unreachable volume before they fail")
+	cmd.Flags().IntVar(&o.sectorBytes, "sector-size", 0, "512 or 4096 (default 512, or 4096 if the volume has a GPT for that)")
+	cmd.Flags().BoolVar(&o.replayJournal, "replay-journal", false, "show a read-only file system as it is after recovery")
+	_ = cmd.Flags().MarkHidden("replay-journal") // fails only for a flag that is not there
 	cmd.Flags().BoolVar(&o.foreground, "foreground", false, "serve in this process until interrupted")
 	return cmd
 }
 
-// attach starts the helper process, waits until it serves, and makes and mounts
+// Attach starts the helper process, waits until it serves, and makes and mounts
 // the file system.
-func (a *App) attach(cmd *cobra.Command, volume string, o attachOptions) error {
-	if old, err := readAttachment(volume); err == nil && alive(old.PID) {
-		return fmt.Errorf("attach %s: it is attached as %s: %w", volume, old.Device, atoll.ErrExist)
-	}
-	if _, err := a.volume(cmd, volume, true); err != nil {
+func (a *App) Attach(cmd *cobra.Command, volume string, o AttachOptions) error {
+	if err := requireDetached(volume); err != nil {
 		return err
 	}
-	at, err := a.spawnHelper(volume, o)
+	v, err := a.Volume(cmd, volume, true)
 	if err != nil {
 		return err
 	}
-	if err := a.mountOn(cmd.Context(), &at, o); err != nil {
-		return errors.Join(err, detach(at))
+	host, _ := os.Hostname() // without it no attachment counts as this machine's
+	mounted := func(at *atollv1.Attachment) bool { return at.Exclusive && (at.Connected || at.Host != host) }
+	if i := slices.IndexFunc(v.Attachments, mounted); i >= 0 && o.ReadOnly && o.mount != "" {
+		return api.WithHint(fmt.Errorf("volume %q is attached on %s, and would change under this mount: %w", volume, v.Attachments[i].Host, atoll.ErrBusy),
+			fmt.Sprintf("mount a version; or, if that machine is dead, run %q", "atoll volume fence "+volume))
 	}
-	if a.output != "table" {
+	o.Exclusive = (o.Exclusive || o.mount != "") && !o.ReadOnly
+	at, err := a.SpawnHelper(volume, o)
+	if err != nil {
+		return err
+	}
+	if o.Force {
+		a.hintFenced(volume, v.Attachments)
+	}
+	if at.ID == "" && (o.Exclusive || o.Force) {
+		a.Hint("the primary of %s runs an older release, which does not keep other machines from attaching it", volume)
+	}
+	if o.mkfs != "" {
+		err = a.formatIfBlank(cmd.Context(), v, at.Device, o.mkfs)
+	}
+	if err == nil {
+		err = a.mountOn(cmd.Context(), &at, o)
+	}
+	if err != nil {
+		return errors.Join(err, Detach(at))
+	}
+	if a.Output != "table" {
 		b, err := json.Marshal(at)
 		if err == nil {
 			fmt.Fprintln(a.Out, string(b))
@@ -131,23 +185,49 @@ func (a *App) attach(cmd *cobra.Command, volume string, o attachOptions) error {
 		text += " on " + at.Mount
 	}
 	fmt.Fprintln(a.Out, text)
-	a.hint("through %s; undo with: atoll volume detach %s", at.Way, volume)
+	a.Hint("attached with %s; detach with: atoll volume detach %s", at.Way, volume)
 	return nil
 }
 
-// spawnHelper starts this program again as the helper and reads its first line.
-func (a *App) spawnHelper(volume string, o attachOptions) (attachment, error) {
-	args := []string{"volume", "attach", volume, "--foreground", "-o", "json", "--driver", o.driver}
-	if o.readOnly {
+// requireDetached returns ErrExist if a helper serves the volume on this machine.
+func requireDetached(volume string) error {
+	if old, err := ReadAttachment(volume); err == nil && Alive(old.PID) && old.PID != os.Getpid() {
+		return fmt.Errorf("attach %s: already attached as %s: %w", volume, old.Device, atoll.ErrExist)
+	}
+	return nil
+}
+
+// SpawnHelper starts this program again as the helper and reads its first line.
+func (a *App) SpawnHelper(volume string, o AttachOptions) (Attachment, error) {
+	args := []string{"volume", "attach", volume, "--foreground", "-o", "json", "--driver", o.Driver}
+	if o.ReadOnly {
 		args = append(args, "--read-only")
 	}
-	if a.server != "" {
-		args = append(args, "--server", a.server)
+	if o.Exclusive {
+		args = append(args, "--exclusive")
 	}
-	if a.tokenFile != "" {
-		args = append(args, "--token-file", a.tokenFile)
+	if o.Force {
+		args = append(args, "--force")
 	}
-	var at attachment
+	if o.IOTimeout != 0 {
+		args = append(args, "--io-timeout", o.IOTimeout.String())
+	}
+	if o.sectorBytes != 0 {
+		args = append(args, "--sector-size", strconv.Itoa(o.sectorBytes))
+	}
+	if o.replayJournal || o.mount != "" {
+		args = append(args, "--replay-journal")
+	}
+	if a.CAFile != "" {
+		args = append(args, "--ca-file", a.CAFile)
+	}
+	if a.Server != "" {
+		args = append(args, "--server", a.Server)
+	}
+	if a.TokenFile != "" {
+		args = append(args, "--token-file", a.TokenFile)
+	}
+	var at Attachment
 	if err := startHelper(args, attachLog(volume), &at); err != nil {
 		return at, fmt.Errorf("attach %s: %w", volume, err)
 	}
@@ -164,12 +244,12 @@ func startHelper(args []string, logPath string, first any) error {
 	helper := exec.Command(self, args...)
 	helper.Args[0] = "atoll" // under another name it may be another program
 	helper.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := os.MkdirAll(attachDir(), 0o700); err != nil {
-		return fmt.Errorf("make %s: %w", attachDir(), err)
+	if err := os.MkdirAll(AttachDir(), 0o700); err != nil {
+		return fmt.Errorf("make %s: %w", AttachDir(), err)
 	}
 	logFile, err := os.Create(logPath)
 	if err != nil {
-		return fmt.Errorf("make the helper's log: %w", err)
+		return fmt.Errorf("create the helper's log: %w", err)
 	}
 	defer logFile.Close()
 	helper.Stderr = logFile
@@ -224,38 +304,27 @@ func helperError(log string, ended error) error {
 	return err
 }
 
-// mountOn makes and mounts a file system as the options say.
-func (a *App) mountOn(ctx context.Context, at *attachment, o attachOptions) error {
-	if o.mkfs != "" && !hasFilesystem(ctx, at.Device) {
-		if err := a.command(ctx, "mkfs."+o.mkfs, at.Device); err != nil {
-			return err
-		}
-	}
+// mountOn mounts the device's file system if the options say so.
+func (a *App) mountOn(ctx context.Context, at *Attachment, o AttachOptions) error {
 	if o.mount == "" {
 		return nil
 	}
 	if err := os.MkdirAll(o.mount, 0o755); err != nil {
 		return fmt.Errorf("make %s: %w", o.mount, err)
 	}
-	args := []string{at.Device, o.mount}
-	if o.readOnly {
-		args = append([]string{"-o", "ro"}, args...)
+	args, err := mountOptions(at.Device, o.ReadOnly)
+	if err != nil {
+		return err
 	}
-	if err := a.command(ctx, "mount", args...); err != nil {
+	if err := a.Command(ctx, "mount", append(args, at.Device, o.mount)...); err != nil {
 		return err
 	}
 	at.Mount = o.mount
 	return writeAttachment(*at)
 }
 
-// hasFilesystem asks blkid whether the device holds something it knows.
-func hasFilesystem(ctx context.Context, dev string) bool {
-	out, err := exec.CommandContext(ctx, "blkid", "-p", "-o", "value", "-s", "TYPE", dev).Output()
-	return err == nil && len(strings.TrimSpace(string(out))) > 0
-}
-
-// command runs a program and shows its output only when it fails.
-func (a *App) command(ctx context.Context, name string, args ...string) error {
+// Command runs a program and shows its output only when it fails.
+func (a *App) Command(ctx context.Context, name string, args ...string) error {
 	out, err := exec.CommandContext(ctx, name, args...).CombinedOutput()
 	if errors.Is(err, exec.ErrNotFound) {
 		return fmt.Errorf("%s is not installed: %w", name, atoll.ErrUnsupported)
@@ -266,210 +335,121 @@ func (a *App) command(ctx context.Context, name string, args ...string) error {
 	return nil
 }
 
-// serveAttachment is the helper: it serves the device until a signal.
-func (a *App) serveAttachment(cmd *cobra.Command, volume string, o attachOptions) error {
-	// A detach of a busy device must not end the helper, so the signals of the
-	// process are not used as a context here.
-	signals := make(chan os.Signal, 4)
-	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
-	defer signal.Stop(signals)
-	ctx := context.WithoutCancel(cmd.Context())
-	v, err := a.volume(cmd, volume, true)
-	if err != nil {
-		return err
-	}
-	if err := os.MkdirAll(attachDir(), 0o700); err != nil {
-		return fmt.Errorf("make %s: %w", attachDir(), err)
-	}
-	dev, err := a.makeDevice(ctx, v, o)
-	if err != nil {
-		return err
-	}
-	at := attachment{Volume: volume, Device: dev.path, Way: dev.way, PID: os.Getpid()}
-	if err := writeAttachment(at); err != nil {
-		return errors.Join(err, dev.detach())
-	}
-	defer os.Remove(attachFile(volume))
-	b, err := json.Marshal(at)
-	if err != nil {
-		return errors.Join(err, dev.detach())
-	}
-	fmt.Fprintln(a.Out, string(b))
-	for {
-		select {
-		case <-dev.done:
-			return fmt.Errorf("%s of volume %s has ended: %w", dev.path, volume, dev.detach())
-		case <-signals:
-		}
-		err := dev.detach()
-		switch {
-		case err == nil:
-			return removeIfThere(attachLog(volume))
-		case !errors.Is(err, atoll.ErrBusy):
-			return err
-		}
-		fmt.Fprintln(a.Err, err)
-	}
-}
-
-func removeIfThere(path string) error {
+// RemoveIfThere removes a file; one that does not exist is no error.
+func RemoveIfThere(path string) error {
 	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
 		return fmt.Errorf("remove %s: %w", path, err)
 	}
 	return nil
 }
 
-// localDevice is a block device of a volume.
-type localDevice struct {
-	path, way string
-	detach    func() error
-	done      <-chan struct{} // closed when it ended on its own; nil if it cannot
-}
-
-// makeDevice makes a block device in the best way that works here.
-func (a *App) makeDevice(ctx context.Context, v *atollv1.Volume, o attachOptions) (localDevice, error) {
-	c, err := a.dial()
-	if err != nil {
-		return localDevice{}, err
-	}
-	defer c.Close()
-	d, err := openVolume(ctx, c, v, 2)
-	if err != nil {
-		return localDevice{}, err
-	}
-	head := make([]byte, min(8<<10, d.Size()))
-	if err := d.ReadAt(ctx, head, 0); err != nil {
-		return localDevice{}, errors.Join(err, d.Close())
-	}
-	sector := blockdev.SectorBytes(head, d.Size())
-	kernelErr := fmt.Errorf("not wanted: %w", atoll.ErrUnsupported)
-	if o.driver != driverFUSE {
-		var dev localDevice
-		if dev, kernelErr = kernelDevice(ctx, v.Urls, sector, o.readOnly); kernelErr == nil {
-			return dev, d.Close()
-		}
-	}
-	if o.driver == driverNBD {
-		return localDevice{}, errors.Join(kernelErr, d.Close())
-	}
-	dev, err := fuseDevice(d, sector, o.readOnly)
-	if err != nil {
-		return localDevice{}, errors.Join(err, fmt.Errorf("the kernel's NBD driver: %w", kernelErr), d.Close())
-	}
-	return dev, nil
-}
-
-// kernelDevice lets the kernel's NBD driver talk to the server.
-func kernelDevice(ctx context.Context, urls []string, sector int, readOnly bool) (localDevice, error) {
-	o := blockdev.KernelOptions{ReadOnly: readOnly, SectorBytes: sector}
-	err := fmt.Errorf("the server has no address without TLS: %w", atoll.ErrUnsupported)
-	for _, u := range urls {
-		if strings.HasPrefix(u, "nbds") {
-			continue // the driver knows no TLS
-		}
-		var n nbd.Negotiated
-		for len(o.Conns) < min(kernelConns, runtime.NumCPU()) {
-			if n, err = nbd.Negotiate(ctx, u, nbd.DialOptions{}); err != nil {
-				break
-			}
-			o.Conns, o.Size, o.Flags = append(o.Conns, n.Conn), n.Size, n.Flags
-		}
-		var k *blockdev.Kernel
-		if err == nil {
-			k, err = blockdev.AttachKernel(o)
-		}
-		if err == nil {
-			return localDevice{path: k.Path, way: "the kernel's NBD driver", detach: k.Detach, done: k.Done()}, nil
-		}
-		for _, c := range o.Conns {
-			c.Close()
-		}
-		o.Conns = nil
-	}
-	return localDevice{}, fmt.Errorf("use the kernel's NBD driver: %w", err)
-}
-
-// fuseDevice serves the volume from this process: a FUSE file and a loop device
-// on it. It closes d at the end.
-func fuseDevice(d *transfer.NBD, sector int, readOnly bool) (localDevice, error) {
-	dir, err := os.MkdirTemp(attachDir(), "mnt-")
-	if err != nil {
-		return localDevice{}, fmt.Errorf("make a mount point: %w", err)
-	}
-	dev, err := blockdev.Attach(d, dir, sector, readOnly || d.ReadOnly())
-	if err != nil {
-		return localDevice{}, errors.Join(err, os.Remove(dir))
-	}
-	detach := func() error {
-		if err := dev.Detach(); errors.Is(err, atoll.ErrBusy) {
-			return err
-		} else {
-			return errors.Join(err, d.Close(), os.Remove(dir))
-		}
-	}
-	return localDevice{path: dev.Path, way: "FUSE file and loop device", detach: detach}, nil
-}
-
 func (a *App) volumeDetach() *cobra.Command {
-	return &cobra.Command{
+	var force bool
+	cmd := &cobra.Command{
 		Use:     "detach NAME[@VERSION]",
-		Short:   "Unmount and remove the block device of a volume (root)",
+		Short:   "Unmount and detach a volume's block device (needs root)",
 		Example: "  sudo atoll volume detach disk1",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			volume := volumeName(args[0])
-			at, err := readAttachment(volume)
+			at, err := ReadAttachment(volume)
 			if err != nil {
 				return err
 			}
+			if force {
+				defer StopWaiting(at)()
+			}
 			if at.Mount != "" {
-				if err := a.command(cmd.Context(), "umount", at.Mount); err != nil && !strings.Contains(err.Error(), "not mounted") {
+				if err := a.Command(cmd.Context(), "umount", at.Mount); err != nil && !strings.Contains(err.Error(), "not mounted") {
 					return fmt.Errorf("%w; close what uses %s first: %w", err, at.Mount, atoll.ErrBusy)
 				}
 			}
-			if err := detach(at); err != nil {
+			if at.ID != "" && !Alive(at.PID) {
+				a.releaseForHelper(cmd, at)
+			}
+			if err := Detach(at); err != nil {
 				return err
 			}
-			if a.output == "table" {
+			if a.Output == "table" {
 				fmt.Fprintf(a.Out, "%s: %s is gone\n", volume, at.Device)
 			}
 			return nil
 		},
 	}
+	cmd.Flags().BoolVar(&force, "force", false, "do not wait for a volume that is unreachable; its unflushed writes are lost")
+	return cmd
 }
 
-// detach asks the helper to end, waits for it and passes on what it had to say,
+// releaseForHelper removes the record of an attachment whose helper has died.
+func (a *App) releaseForHelper(cmd *cobra.Command, at Attachment) {
+	err := a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+		_, err := c.Volumes.FenceVolume(ctx, connect.NewRequest(&atollv1.FenceVolumeRequest{Name: at.Volume, Id: at.ID}))
+		return err
+	})
+	if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+		a.Hint("volume %s still counts as attached: %v", at.Volume, err)
+	}
+}
+
+// StopWaiting makes a device fail its requests while its volume is unreachable, until resume
+// is called.
+func StopWaiting(at Attachment) (resume func()) {
+	quit, done := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(done)
+		for Alive(at.PID) && syscall.Kill(at.PID, stopWaitingSignal) == nil {
+			select {
+			case <-time.After(100 * time.Millisecond):
+			case <-quit:
+				return
+			}
+		}
+	}()
+	return func() {
+		close(quit)
+		<-done
+	}
+}
+
+// Detach asks the helper to end, waits for it and passes on what it had to say,
 // such as that the last flush failed.
-func detach(at attachment) error {
-	if !alive(at.PID) {
-		return errors.Join(removeIfThere(attachFile(at.Volume)), helperSaid(at.Volume))
+func Detach(at Attachment) error {
+	if !Alive(at.PID) {
+		return errors.Join(RemoveIfThere(AttachFile(at.Volume)), helperSaid(at.Volume))
 	}
 	if err := syscall.Kill(at.PID, syscall.SIGTERM); err != nil {
 		return fmt.Errorf("stop helper %d: %w", at.PID, err)
 	}
 	for range 200 {
-		if !alive(at.PID) {
+		if !Alive(at.PID) {
 			return helperSaid(at.Volume)
 		}
 		<-time.After(50 * time.Millisecond)
 	}
-	return fmt.Errorf("detach %s: the device is still in use: %w", at.Volume, atoll.ErrBusy)
+	return api.WithHint(fmt.Errorf("detach %s: the device is still in use: %w", at.Volume, atoll.ErrBusy),
+		`if it waits for an unreachable volume, "atoll volume detach --force" gives up its unflushed writes`)
 }
 
 // helperSaid returns the error that a helper ended with, nil if it had none.
 func helperSaid(volume string) error {
-	text, err := os.ReadFile(attachLog(volume))
+	all, err := os.ReadFile(attachLog(volume))
+	var text []byte
+	for line := range bytes.Lines(all) {
+		if !bytes.HasPrefix(line, []byte(helperLogPrefix)) {
+			text = append(text, line...)
+		}
+	}
 	if os.IsNotExist(err) || err == nil && len(text) == 0 {
-		return removeIfThere(attachLog(volume))
+		return RemoveIfThere(attachLog(volume))
 	}
 	if err == nil {
 		err = helperError(string(text), errors.New("ended"))
 	}
-	return errors.Join(fmt.Errorf("detach %s: %w", volume, err), removeIfThere(attachLog(volume)))
+	return errors.Join(fmt.Errorf("detach %s: %w", volume, err), RemoveIfThere(attachLog(volume)))
 }
 
-// alive reports whether the process runs and is not a zombie.
-func alive(pid int) bool {
+// Alive reports whether the process runs and is not a zombie.
+func Alive(pid int) bool {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return false
@@ -478,8 +458,9 @@ func alive(pid int) bool {
 	return !strings.HasPrefix(rest, "Z")
 }
 
-func readAttachment(volume string) (at attachment, err error) {
-	b, err := os.ReadFile(attachFile(volume))
+// ReadAttachment reads the record of a volume; ErrNotExist if it is not attached.
+func ReadAttachment(volume string) (at Attachment, err error) {
+	b, err := os.ReadFile(AttachFile(volume))
 	if os.IsNotExist(err) {
 		return at, fmt.Errorf("volume %s is not attached here: %w", volume, atoll.ErrNotExist)
 	}
@@ -492,14 +473,14 @@ func readAttachment(volume string) (at attachment, err error) {
 	return at, nil
 }
 
-func writeAttachment(at attachment) error {
+func writeAttachment(at Attachment) error {
 	b, err := json.Marshal(at)
 	if err != nil {
 		return err
 	}
-	tmp := attachFile(at.Volume) + ".tmp"
+	tmp := AttachFile(at.Volume) + ".tmp"
 	if err := os.WriteFile(tmp, append(b, '\n'), 0o600); err != nil {
-		return fmt.Errorf("note attachment: %w", err)
+		return fmt.Errorf("record attachment: %w", err)
 	}
-	return os.Rename(tmp, attachFile(at.Volume))
+	return os.Rename(tmp, AttachFile(at.Volume))
 }

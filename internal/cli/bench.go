@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/host"
 )
 
@@ -44,7 +45,7 @@ func (a *App) volumeBench() *cobra.Command {
 	var o benchOptions
 	cmd := &cobra.Command{
 		Use:     "bench NAME",
-		Short:   "Measure a volume; the write patterns overwrite its data",
+		Short:   "Benchmark a volume; write patterns overwrite its data",
 		Example: "  atoll volume create scratch 4G\n  atoll volume bench scratch --pattern randwrite --depth 32 --yes",
 		Args:    exactArgs(1, "a volume's name"),
 	}
@@ -53,20 +54,20 @@ func (a *App) volumeBench() *cobra.Command {
 	cmd.Flags().IntVar(&o.depth, "depth", 32, "requests in flight")
 	cmd.Flags().IntVar(&o.conns, "connections", 1, "NBD connections")
 	cmd.Flags().StringVar(&o.blockStr, "block", "4K", "bytes per request, at most 32M")
-	cmd.Flags().DurationVar(&o.duration, "duration", 5*time.Second, "how long")
+	cmd.Flags().DurationVar(&o.duration, "duration", 5*time.Second, "duration of the run")
 	cmd.Flags().BoolVar(&o.fua, "fua", false, "make each write durable before its reply")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask before overwriting")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		size, err := parseSize(o.blockStr)
+		size, err := client.ParseSize(o.blockStr)
 		if err != nil {
 			return err
 		}
 		if size <= 0 || size > 32<<20 || o.depth < 1 || o.depth > 1024 || o.conns < 1 || o.conns > 64 {
-			return usagef("want --block up to 32M, --depth up to 1024 and --connections up to 64")
+			return client.Usagef("want --block up to 32M, --depth up to 1024 and --connections up to 64")
 		}
 		o.block = size
 		if !slices.Contains([]string{"read", "write", "randread", "randwrite"}, o.pattern) {
-			return usagef("unknown pattern %q; want read, write, randread or randwrite", o.pattern)
+			return client.Usagef("unknown pattern %q; want read, write, randread or randwrite", o.pattern)
 		}
 		if strings.Contains(o.pattern, "write") && !yes {
 			if ok, err := a.confirm("overwrite the data of volume %s?", args[0]); err != nil || !ok {
@@ -79,7 +80,7 @@ func (a *App) volumeBench() *cobra.Command {
 }
 
 func (a *App) runBench(cmd *cobra.Command, name string, o benchOptions) error {
-	v, err := a.volume(cmd, name, false)
+	v, err := a.Volume(cmd, name, false)
 	if err != nil {
 		return err
 	}
@@ -167,7 +168,7 @@ func (a *App) printBench(o benchOptions, lat []time.Duration, took time.Duration
 	r := benchResult{Pattern: o.pattern, Depth: o.depth, Block: o.block, Ops: len(lat),
 		OpsPerSec: float64(len(lat)) / took.Seconds(), P50: pct(.5), P99: pct(.99), Max: lat[len(lat)-1].Microseconds()}
 	r.Bytes = r.OpsPerSec * float64(o.block)
-	if a.output != "table" {
+	if a.Output != "table" {
 		b, err := json.Marshal(r)
 		if err == nil {
 			fmt.Fprintln(a.Out, string(b))
@@ -175,6 +176,6 @@ func (a *App) printBench(o benchOptions, lat []time.Duration, took time.Duration
 		return err
 	}
 	fmt.Fprintf(a.Out, "%s of %s at depth %d: %.0f/s, %s/s; latency p50 %d µs, p99 %d µs, longest %d µs\n",
-		o.pattern, FormatSize(o.block), o.depth, r.OpsPerSec, FormatSize(int64(r.Bytes)), r.P50, r.P99, r.Max)
+		o.pattern, client.FormatSize(o.block), o.depth, r.OpsPerSec, client.FormatSize(int64(r.Bytes)), r.P50, r.P99, r.Max)
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // certificateCommand is about who can show a certificate of the cluster.
@@ -19,13 +20,13 @@ func (a *App) certificateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "certificate",
 		Aliases: []string{"cert"},
-		Short:   "List certificates of servers and users, and revoke them",
+		Short:   "List and revoke certificates, and rotate the cluster's CA",
 		GroupID: "run",
 	}
 	cmd.AddCommand(&cobra.Command{
 		Use:     "ls",
 		Aliases: []string{"list"},
-		Short:   "List whose certificates there are",
+		Short:   "List the certificates of servers and users",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
@@ -33,21 +34,21 @@ func (a *App) certificateCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return showList(a, r.Msg, r.Msg.Certificates, func() { a.printCertificates(r.Msg.Certificates, r.Msg.Authorities...) })
+				return client.ShowList(&a.App, r.Msg, r.Msg.Certificates, func() { a.printCertificates(r.Msg.Certificates, r.Msg.Authorities...) })
 			})
 		},
 	})
 	revoke := &cobra.Command{
 		Use:   "revoke SERVER|user/NAME",
-		Short: "Make the certificates of a server or a user void",
-		Long: `Make all certificates void that a server or a user has. All servers end the
-connections that came in with them, and refuse them from then on. Do so when a
-machine, a disk or a key was stolen or given away.
+		Short: "Revoke all certificates of a server or user",
+		Long: `Revoke all certificates of a server or user. Every server closes the connections
+that used them and refuses new ones. Use it when a machine, disk or key was
+stolen or decommissioned.
 
-A server must be no controller and have no storage nodes any more; to have it
-back, start it with a new data directory and a new join token. Addresses of
-volumes with a key ("atoll volume url") have to be made anew afterwards. A
-user may get a new certificate at once.`,
+Before you revoke a server, remove its controller role and its storage nodes. To
+bring it back, start it with a new data directory and a new join token. Volume
+URLs that contain a key ("atoll volume url") must be generated again afterwards.
+A user can be issued a new certificate immediately.`,
 		Args:    cobra.ExactArgs(1),
 		Example: "  atoll certificate revoke host3\n  atoll certificate revoke user/alice",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -60,7 +61,7 @@ user may get a new certificate at once.`,
 				if err != nil {
 					return err
 				}
-				return a.show(r.Msg, func() { a.printCertificates([]*atollv1.Certificate{r.Msg}) })
+				return a.Show(r.Msg, func() { a.printCertificates([]*atollv1.Certificate{r.Msg}) })
 			})
 		},
 	}
@@ -71,9 +72,10 @@ user may get a new certificate at once.`,
 func (a *App) authorityCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "authority",
-		Short: "Print whose certificates the servers show, for --ca-file",
-		Long: `Print the certificate of the cluster's authority (PEM), by which clients know its
-servers; while it is being replaced, those of the old and the new one.`,
+		Short: "Print the cluster's CA certificate, for --ca-file",
+		Long: `Print the certificate (PEM) of the cluster's certificate authority (CA), which
+clients use to verify servers. During a CA rotation, both the old and the new
+certificate are printed.`,
 		Args:    cobra.NoArgs,
 		Example: "  atoll certificate authority > ca.pem\n  atoll --server https://host1:7400 --ca-file ca.pem --user alice status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -82,7 +84,7 @@ servers; while it is being replaced, those of the old and the new one.`,
 				if err != nil {
 					return err
 				}
-				return a.show(r.Msg, func() {
+				return a.Show(r.Msg, func() {
 					for _, one := range r.Msg.Authorities {
 						fmt.Fprint(a.Out, one.Certificate)
 					}
@@ -97,21 +99,20 @@ func (a *App) replaceAuthorityCommand() *cobra.Command {
 	var leaked bool
 	cmd := &cobra.Command{
 		Use:   "replace-authority",
-		Short: "Have a new authority take the place of the cluster's",
-		Long: `Make a new certificate authority for the cluster, since the old one expires or its
-key may be known to others. Servers learn of it and get certificates of it by
-themselves, while everything goes on. "atoll certificate ls" shows how far it is;
-it waits for servers that are away.
+		Short: "Rotate the cluster's certificate authority (CA)",
+		Long: `Create a new certificate authority (CA) for the cluster, because the old one is
+expiring or its key may be compromised. Servers obtain certificates from the new
+CA automatically, without interrupting service. "atoll certificate ls" shows the
+progress; the rotation waits for servers that are down.
 
-Until --after has passed the old one goes on. In that time give clients outside
-the cluster what they will need: users new certificates ("atoll user
-certificate"), programs that know servers by a file the new one ("atoll
-certificate authority"). Afterwards copy the servers' credential files anew where
-you use them on other machines, and back up the metadata ("atoll cluster
-backup"): older backups hold the old authority.
+The old CA stays valid until --after has passed. In that time, issue new user
+certificates ("atoll user certificate") and distribute the new CA certificate
+("atoll certificate authority"). Afterwards, copy the servers' credential files
+again to the machines that use them, and back up the metadata ("atoll cluster
+backup"): older backups contain the old CA.
 
-With --leaked it happens at once, and connections that were made with
-certificates of the old authority end. Call it again to change --after.`,
+With --leaked the rotation is immediate, and connections that used certificates
+of the old CA are closed. Run the command again to change --after.`,
 		Args:    cobra.NoArgs,
 		Example: "  atoll certificate replace-authority\n  atoll certificate replace-authority --leaked",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -123,12 +124,12 @@ certificates of the old authority end. Call it again to change --after.`,
 				if err != nil {
 					return err
 				}
-				return a.show(r.Msg, func() { a.printCertificates(nil, r.Msg.Authorities...) })
+				return a.Show(r.Msg, func() { a.printCertificates(nil, r.Msg.Authorities...) })
 			})
 		},
 	}
-	cmd.Flags().DurationVar(&after, "after", 30*24*time.Hour, "how long the old one goes on")
-	cmd.Flags().BoolVar(&leaked, "leaked", false, "the old one's key is in wrong hands: do it now, and end connections made with it")
+	cmd.Flags().DurationVar(&after, "after", 30*24*time.Hour, "how long the old CA stays valid")
+	cmd.Flags().BoolVar(&leaked, "leaked", false, "the old CA's key is compromised: rotate immediately and close connections that rely on it")
 	return cmd
 }
 
@@ -140,7 +141,7 @@ func (a *App) printCertificates(list []*atollv1.Certificate, authorities ...*ato
 			state += " from " + shortTime(one.From.AsTime())
 		}
 		if len(one.Waits) > 0 {
-			state += ", waits for " + strings.Join(one.Waits, ", ")
+			state += ", waiting for " + strings.Join(one.Waits, ", ")
 		}
 		rows = append(rows, []string{"authority/" + one.Hash[:12], "", state, shortTime(one.Expires.AsTime())})
 	}
@@ -154,5 +155,5 @@ func (a *App) printCertificates(list []*atollv1.Certificate, authorities ...*ato
 		}
 		rows = append(rows, []string{name, c.Host, state, shortTime(c.Expires.AsTime())})
 	}
-	a.table([]string{"NAME", "HOST", "STATE", "UNTIL"}, rows)
+	a.Table([]string{"NAME", "HOST", "STATE", "UNTIL"}, rows)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // checkTimeout bounds a check that reads everything, unless --timeout is given.
@@ -22,45 +23,46 @@ func (a *App) volumeCheck() *cobra.Command {
 	var full bool
 	cmd := &cobra.Command{
 		Use:   "check NAME",
-		Short: "Prove a volume consistent; with --read, mend its copies",
-		Long: `Compares the volume's map with its log and with what the nodes say they hold.
+		Short: "Check a volume; with --read, verify and repair its replicas",
+		Long: `Check the volume's map against its log and against the segments that the nodes
+report.
 
-With --read, every node reads every copy and verifies every checksum; damaged
-blocks are replaced by the bytes of a good copy, and missing copies are made
-anew. Then the volume reads all its data. Reads and writes go on meanwhile.
+With --read, every node reads its replicas and verifies all checksums. Damaged
+blocks are repaired from a good replica, and missing replicas are rebuilt. The
+volume then reads all its data. Client I/O continues during the check.
 
-Exit code 8: something is damaged and could not be repaired. Exit code 7: all
-that could be looked at is well, but some nodes did not answer.`,
+Exit code 8: damage was found that could not be repaired. Exit code 7: no damage
+was found, but some nodes did not respond.`,
 		Example: `  atoll volume check disk1
   atoll volume check disk1 --read`,
 		Args: exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if full && !cmd.Flags().Changed("timeout") {
-				a.timeout = checkTimeout
+				a.Timeout = checkTimeout
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Volumes.CheckVolume(ctx, connect.NewRequest(&atollv1.CheckVolumeRequest{Name: volumeName(args[0]), ReadAll: full}))
 				if err != nil {
-					return a.didYouMean(ctx, c, args[0], err)
+					return a.DidYouMean(ctx, c, args[0], err)
 				}
 				return a.printCheck(args[0], full, r.Msg)
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&full, "read", false, "read and verify every copy, and repair what is damaged")
+	cmd.Flags().BoolVar(&full, "read", false, "read and verify every replica, and repair damage")
 	return cmd
 }
 
 // printCheck tells what a check found, and returns an error unless all is well.
 func (a *App) printCheck(name string, full bool, r *atollv1.CheckVolumeResponse) error {
-	if a.output != "table" {
-		if err := a.json(r); err != nil {
+	if a.Output != "table" {
+		if err := a.JSON(r); err != nil {
 			return err
 		}
 	} else {
 		if full {
-			fmt.Fprintf(a.Out, "copies     %s read and verified, %s damaged, %s repaired\n", a.size(r.CheckedBytes), a.size(r.DamagedBytes), a.size(r.RepairedBytes))
-			fmt.Fprintf(a.Out, "data       %s read\n", a.size(r.BytesRead))
+			fmt.Fprintf(a.Out, "replicas   %s read and verified, %s damaged, %s repaired\n", a.Size(r.CheckedBytes), a.Size(r.DamagedBytes), a.Size(r.RepairedBytes))
+			fmt.Fprintf(a.Out, "data       %s read\n", a.Size(r.BytesRead))
 		}
 		a.printTroubles("damaged", r.Problems)
 		a.printTroubles("unchecked", r.Unchecked)
@@ -69,10 +71,10 @@ func (a *App) printCheck(name string, full bool, r *atollv1.CheckVolumeResponse)
 	case len(r.Problems) > 0:
 		return fmt.Errorf("volume %q: %d problems could not be repaired: %w", name, len(r.Problems), atoll.ErrCorrupt)
 	case len(r.Unchecked) > 0:
-		return api.WithHint(fmt.Errorf("volume %q: what could be checked is consistent, but not all could be: %w", name, atoll.ErrUnavailable),
+		return api.WithHint(fmt.Errorf("volume %q: no damage found, but the check is incomplete: %w", name, atoll.ErrUnavailable),
 			`"atoll node ls" shows which nodes are down; check again when they are back`)
 	}
-	if a.output == "table" {
+	if a.Output == "table" {
 		fmt.Fprintf(a.Out, "%s is consistent: %d blocks mapped\n", name, r.Blocks)
 	}
 	return nil
@@ -100,24 +102,24 @@ type OfflineCheck func(ctx context.Context, data string, disks, names []string, 
 func (a *App) verifyCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "verify [NAME...]",
-		Short:   "Read and verify every copy now, and repair what is damaged",
+		Short:   "Scrub now: verify every replica and repair damage",
 		GroupID: "look",
-		Long: `Reads every copy and shard of the volumes named, or of all of them, where it
-lies, puts right what is damaged, and makes anew what is missing. The same as
-"atoll check --read". Nodes do it by themselves, one copy after the other:
-"atoll status" shows how far they are, the setting scrub-rate how fast they go.`,
+		Long: `Read every replica and shard of the named media, or of all volumes, file systems
+and databases, and repair what is damaged or missing. This is the same as "atoll
+check --read". Nodes also scrub in the background: "atoll status" shows their
+progress, and the setting scrub-rate limits their speed.`,
 		Example: "  atoll verify\n  atoll verify disk1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			for i := range args {
 				args[i] = volumeName(args[i])
 			}
 			if !cmd.Flags().Changed("timeout") {
-				a.timeout = checkTimeout
+				a.Timeout = checkTimeout
 			}
 			s := &checkSum{a: a, read: true}
-			return s.end(a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return s.online(ctx, c, args) }))
+			return s.end(a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return s.online(ctx, c, args) }))
 		},
-		ValidArgsFunction: a.completeVolumes,
+		ValidArgsFunction: a.CompleteVolumes,
 	}
 }
 
@@ -128,21 +130,20 @@ func (a *App) CheckCommand(offline OfflineCheck) *cobra.Command {
 	var disks []string
 	cmd := &cobra.Command{
 		Use: "check [NAME...]", Aliases: []string{"fsck"},
-		Short:   "Prove all media consistent, of a cluster or of a stopped server",
+		Short:   "Check media for consistency, online or on a stopped server",
 		GroupID: "look",
-		Long: `Compares maps, manifests and segments of the media named, or of all of them,
-with each other; reads and writes go on meanwhile. With --read, every copy is
-read and verified, and what is damaged is mended.
+		Long: `Check that the maps, manifests and segments of the named media, or of all media,
+agree. Client I/O continues during the check. With --read, every replica is read
+and verified, and damage is repaired.
 
-With --data, the data of a server that is stopped are checked where they lie;
-name its --disk directories, too, if it has some. That is possible for a server
-that is a cluster by itself.
+With --data, check the data directory of a stopped server; also pass its --disk
+directories, if it has any. This works only for a single-server cluster.
 
-Without names, media in the trash are checked, too, and deleted ones that
-clones need.
+Without names, the check includes media in the trash and deleted media that
+clones depend on.
 
-Exit code 8: something is damaged and could not be repaired. Exit code 7: all
-that could be looked at is well, but not all could be.`,
+Exit code 8: damage was found that could not be repaired. Exit code 7: no damage
+was found, but the check is incomplete.`,
 		Example: `  atoll check
   atoll check --read disk1 disk2
   atoll check --data /var/lib/atoll --read
@@ -152,7 +153,7 @@ that could be looked at is well, but not all could be.`,
 				args[i] = volumeName(args[i])
 			}
 			if len(disks) > 0 && data == "" {
-				return usagef("--disk goes with --data")
+				return client.Usagef("--disk requires --data")
 			}
 			s := &checkSum{a: a, read: read}
 			var err error
@@ -160,18 +161,18 @@ that could be looked at is well, but not all could be.`,
 				err = offline(cmd.Context(), data, disks, args, read, s.add)
 			} else {
 				if !cmd.Flags().Changed("timeout") {
-					a.timeout = checkTimeout
+					a.Timeout = checkTimeout
 				}
-				err = a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return s.online(ctx, c, args) })
+				err = a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return s.online(ctx, c, args) })
 			}
 			return s.end(err)
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVar(&read, "read", false, "read and verify every copy, and repair what is damaged")
-	f.StringVar(&data, "data", "", "check a stopped server: its data directory")
+	f.BoolVar(&read, "read", false, "read and verify every replica, and repair damage")
+	f.StringVar(&data, "data", "", "data directory of a stopped server to check offline")
 	f.StringSliceVar(&disks, "disk", nil, "a disk of that server; repeatable (default: those under --data)")
-	cmd.ValidArgsFunction = a.completeVolumes
+	cmd.ValidArgsFunction = a.CompleteVolumes
 	return cmd
 }
 
@@ -207,7 +208,7 @@ func (s *checkSum) online(ctx context.Context, c *api.Client, names []string) er
 		}
 	}
 	for _, name := range names {
-		one, cancel := context.WithTimeout(ctx, s.a.timeout)
+		one, cancel := context.WithTimeout(ctx, s.a.Timeout)
 		req := what[name]
 		req.ReadAll = s.read
 		r, err := c.Volumes.CheckVolume(one, connect.NewRequest(req))
@@ -218,7 +219,7 @@ func (s *checkSum) online(ctx context.Context, c *api.Client, names []string) er
 		case err != nil && !given && errors.Is(err, atoll.ErrNotExist):
 			// removed, restored or purged meanwhile
 		case err != nil:
-			s.add(name, nil, s.a.didYouMean(ctx, c, name, err))
+			s.add(name, nil, s.a.DidYouMean(ctx, c, name, err))
 		default:
 			s.add(name, r.Msg, nil)
 		}
@@ -232,14 +233,23 @@ func everything(ctx context.Context, c *api.Client, what map[string]*atollv1.Che
 		names = append(names, name)
 		what[name] = r
 	}
-	list, err := listVolumes(ctx, c)
-	if err != nil {
-		return nil, err
+	for _, kind := range []string{"volume", "fs", "db"} {
+		for req := (&atollv1.ListVolumesRequest{Kind: kind}); ; {
+			r, err := c.Volumes.ListVolumes(ctx, connect.NewRequest(req))
+			if err != nil {
+				return nil, err
+			}
+			for _, v := range r.Msg.Volumes {
+				if what[v.Name] == nil {
+					add(v.Name, &atollv1.CheckVolumeRequest{Name: v.Name})
+				}
+			}
+			if req.After = r.Msg.Next; req.After == "" {
+				break
+			}
+		}
 	}
-	for _, v := range list {
-		add(v.Name, &atollv1.CheckVolumeRequest{Name: v.Name})
-	}
-	trash, err := listTrash(ctx, c)
+	trash, err := ListTrash(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -273,17 +283,17 @@ func (s *checkSum) add(name string, r *atollv1.CheckVolumeResponse, err error) {
 		one.State = "unchecked"
 		s.unchecked++
 	}
-	if r != nil && s.a.output != "table" {
-		if one.Check, err = plainJSON(r); err != nil {
+	if r != nil && s.a.Output != "table" {
+		if one.Check, err = client.PlainJSON(r); err != nil {
 			s.broken = err
 		}
 	}
 	s.all = append(s.all, one)
-	switch s.a.output {
+	switch s.a.Output {
 	case "table":
 		s.line(one, r)
 	case "jsonl":
-		s.broken = errors.Join(s.broken, s.a.plain(one))
+		s.broken = errors.Join(s.broken, s.a.Plain(one))
 	}
 }
 
@@ -293,7 +303,10 @@ func (s *checkSum) line(one checked, r *atollv1.CheckVolumeResponse) {
 	if r != nil {
 		text = fmt.Sprintf("%d blocks mapped", r.Blocks)
 		if s.read {
-			text += fmt.Sprintf("; %s of copies read, %s damaged, %s repaired", s.a.size(r.CheckedBytes), s.a.size(r.DamagedBytes), s.a.size(r.RepairedBytes))
+			text += fmt.Sprintf("; %s of replicas read", s.a.Size(r.CheckedBytes))
+		}
+		if r.DamagedBytes > 0 {
+			text += fmt.Sprintf(", %s damaged, %s repaired", s.a.Size(r.DamagedBytes), s.a.Size(r.RepairedBytes))
 		}
 	}
 	fmt.Fprintf(s.a.Out, "%-10s  %s: %s\n", one.State, one.Name, text)
@@ -306,12 +319,12 @@ func (s *checkSum) line(one checked, r *atollv1.CheckVolumeResponse) {
 // end prints the rest and returns the error that sums up, after err of the check
 // as a whole.
 func (s *checkSum) end(err error) error {
-	if s.a.output == "json" && (err == nil || len(s.all) > 0) {
+	if s.a.Output == "json" && (err == nil || len(s.all) > 0) {
 		all := s.all
 		if all == nil {
 			all = []checked{}
 		}
-		s.broken = errors.Join(s.broken, s.a.plain(all))
+		s.broken = errors.Join(s.broken, s.a.Plain(all))
 	}
 	some := func(n int) string { return fmt.Sprintf("%d of %s", n, plural(len(s.all), "medium", "media")) }
 	switch {
@@ -326,10 +339,10 @@ func (s *checkSum) end(err error) error {
 	case s.failed > 0:
 		return fmt.Errorf("%s could not be checked: %w", some(s.failed), s.first)
 	case s.unchecked > 0:
-		return api.WithHint(fmt.Errorf("%s: not all could be looked at, the rest is consistent: %w", some(s.unchecked), atoll.ErrUnavailable),
+		return api.WithHint(fmt.Errorf("%s: no damage found, but the check is incomplete: %w", some(s.unchecked), atoll.ErrUnavailable),
 			`"atoll node ls" shows which nodes are down; check again when they are back`)
 	}
-	if s.a.output == "table" {
+	if s.a.Output == "table" {
 		fmt.Fprintf(s.a.Out, "%s consistent\n", plural(len(s.all), "medium", "media"))
 	}
 	return nil

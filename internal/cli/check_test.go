@@ -11,6 +11,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // checkServer has a volume in each state that a check may find.
@@ -50,7 +51,7 @@ func (f *checkServer) Status(context.Context) (*atollv1.GetStatusResponse, error
 func runCheck(t *testing.T, offline OfflineCheck, args ...string) (code int, out, err string) {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
-	app := &App{In: strings.NewReader(""), Out: &stdout, Err: &stderr}
+	app := &App{App: client.App{In: strings.NewReader(""), Out: &stdout, Err: &stderr}}
 	root := New(app, "test")
 	root.AddCommand(app.CheckCommand(offline))
 	code = Run(t.Context(), app, root, append([]string{"check"}, args...))
@@ -73,11 +74,11 @@ func TestCheckAll(t *testing.T) {
 		want    []string
 	}{
 		{"a b", nil, 0, []string{"consistent  a: 5 blocks mapped\n", "consistent  b: ", "\n2 media consistent\n"}},
-		{"a b", []string{"b", "--read"}, 0, []string{"consistent  b: 5 blocks mapped; 3 MiB of copies read", "\n1 medium consistent\n"}},
-		{"a hurt away", nil, ExitDamaged, []string{"damaged     hurt: ", "block 3 is gone\n", "unchecked   away: ", "node 2 is down\n"}},
-		{"a away", nil, ExitUnavailable, []string{"consistent  a", "unchecked   away"}},
+		{"a b", []string{"b", "--read"}, 0, []string{"consistent  b: 5 blocks mapped; 3 MiB of replicas read", "\n1 medium consistent\n"}},
+		{"a hurt away", nil, client.ExitDamaged, []string{"damaged     hurt: ", "block 3 is gone\n", "unchecked   away: ", "node 2 is down\n"}},
+		{"a away", nil, client.ExitUnavailable, []string{"consistent  a", "unchecked   away"}},
 		{"a gone", nil, 0, []string{"\n1 medium consistent\n"}}, // removed meanwhile
-		{"a", []string{"gone"}, ExitNotFound, []string{"failed      gone: "}},
+		{"a", []string{"gone"}, client.ExitNotFound, []string{"failed      gone: "}},
 		{"", nil, 0, []string{"0 media consistent"}},
 	} {
 		f.volumes = nil
@@ -100,7 +101,7 @@ func TestCheckAll(t *testing.T) {
 	f.kept = []*atollv1.KeptMedium{{Id: "hurt", Name: "parent"}}
 	code, out, _ := runCheck(t, nil)
 	for _, s := range []string{"consistent  a: 5", "consistent  old (in the trash, t2): 9 ", "damaged     parent (deleted, hurt): "} {
-		if !strings.Contains(out, s) || code != ExitDamaged {
+		if !strings.Contains(out, s) || code != client.ExitDamaged {
 			t.Errorf("%d, no %q in\n%s", code, s, out)
 		}
 	}
@@ -111,7 +112,7 @@ func TestCheckAll(t *testing.T) {
 		Name, State string
 		Check       struct{ Blocks int }
 	}
-	if err := json.Unmarshal([]byte(out), &got); err != nil || code != ExitDamaged || len(got) != 2 || got[0].State != "consistent" || got[1].State != "damaged" || got[1].Check.Blocks != 7 {
+	if err := json.Unmarshal([]byte(out), &got); err != nil || code != client.ExitDamaged || len(got) != 2 || got[0].State != "consistent" || got[1].State != "damaged" || got[1].Check.Blocks != 7 {
 		t.Errorf("%d %v %v\n%s", code, got, err, out)
 	}
 	if _, out, _ := runCheck(t, nil, "-o", "jsonl"); strings.Count(out, "\n") != 2 {
@@ -131,16 +132,16 @@ func TestCheckStopped(t *testing.T) {
 		return nil
 	}
 	code, out, err := runCheck(t, offline, "--data", "/d", "--disk", "/x", "--disk", "/y", "--read", "a", "vol/b")
-	if code != ExitUnavailable || !strings.Contains(out, "failed      b: open it") || !strings.Contains(err, "1 of 2 media could not be checked") {
+	if code != client.ExitUnavailable || !strings.Contains(out, "failed      b: open it") || !strings.Contains(err, "1 of 2 media could not be checked") {
 		t.Errorf("%d\n%s%s", code, out, err)
 	}
 	busy := func(context.Context, string, []string, []string, bool, func(string, *atollv1.CheckVolumeResponse, error)) error {
 		return fmt.Errorf("a server runs: %w", atoll.ErrBusy)
 	}
-	if code, _, _ := runCheck(t, busy, "--data", "/d"); code != ExitBusy {
+	if code, _, _ := runCheck(t, busy, "--data", "/d"); code != client.ExitBusy {
 		t.Errorf("in use: %d", code)
 	}
-	if code, _, _ := runCheck(t, busy, "--disk", "/d"); code != ExitUsage {
+	if code, _, _ := runCheck(t, busy, "--disk", "/d"); code != client.ExitUsage {
 		t.Errorf("disks only: %d", code)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 func twoVolumes() []*atollv1.Volume {
@@ -82,7 +83,7 @@ func TestUnknown(t *testing.T) {
 		{[]string{"volume", "info"}, "want a volume's name; got 0 arguments"},
 	} {
 		code, out, err := run(t, w.args...)
-		if code != ExitUsage || out != "" || !strings.Contains(err, w.want) || strings.Count(err, "\n") > 2 {
+		if code != client.ExitUsage || out != "" || !strings.Contains(err, w.want) || strings.Count(err, "\n") > 2 {
 			t.Errorf("%v: %d\n%s%s", w.args, code, out, err)
 		}
 	}
@@ -92,11 +93,11 @@ func TestUnknown(t *testing.T) {
 func TestErrors(t *testing.T) {
 	serveFake(t, &fakeServer{volumes: twoVolumes()})
 	code, _, err := run(t, "volume", "info", "disk2")
-	if code != ExitNotFound || !strings.Contains(err, `volume "disk2"`) || !strings.Contains(err, `→ did you mean "disk1"?`) {
+	if code != client.ExitNotFound || !strings.Contains(err, `volume "disk2"`) || !strings.Contains(err, `→ did you mean "disk1"?`) {
 		t.Errorf("%d %s", code, err)
 	}
 	code, _, err = run(t, "volume", "info", "something")
-	if code != ExitNotFound || !strings.Contains(err, `"atoll volume ls" lists the volumes`) {
+	if code != client.ExitNotFound || !strings.Contains(err, `"atoll volume ls" lists the volumes`) {
 		t.Errorf("%d %s", code, err)
 	}
 	for _, format := range []string{"json", "jsonl"} {
@@ -107,15 +108,15 @@ func TestErrors(t *testing.T) {
 				Exit                int
 			}
 		}
-		if jerr := json.Unmarshal([]byte(err), &e); jerr != nil || out != "" || code != ExitNotFound ||
+		if jerr := json.Unmarshal([]byte(err), &e); jerr != nil || out != "" || code != client.ExitNotFound ||
 			e.Error.Code != "NOT_EXIST" || e.Error.Exit != code || e.Error.Hint != `did you mean "disk1"?` || e.Error.Message == "" {
 			t.Errorf("%d %s%s (%v)", code, out, err, jerr)
 		}
 	}
-	if code, _, err := run(t, "status", "--server", "unix:/nowhere/api.sock"); code != ExitUnavailable || !strings.Contains(err, "→ ") {
+	if code, _, err := run(t, "status", "--server", "unix:/nowhere/api.sock"); code != client.ExitUnavailable || !strings.Contains(err, "→ ") {
 		t.Errorf("no server: %d %s", code, err)
 	}
-	if code, _, err := run(t, "volume", "rm", "disk1", "--now"); code != ExitUsage || !strings.Contains(err, "--yes") {
+	if code, _, err := run(t, "volume", "rm", "disk1", "--now"); code != client.ExitUsage || !strings.Contains(err, "--yes") {
 		t.Errorf("no terminal to ask on: %d %s", code, err)
 	}
 }
@@ -149,16 +150,16 @@ func TestTables(t *testing.T) {
 	if _, out, _ := run(t, "node", "ls", "-o", "jsonl"); strings.Count(out, "\n") != 2 || !strings.Contains(out, `"freeBytes":549755813888,`) {
 		t.Errorf("jsonl:\n%s", out)
 	}
-	if _, out, _ := run(t, "status"); !strings.Contains(out, "DEGRADED   2 nodes (1 down), 1 volume\n") || !strings.Contains(out, "with 3 copies of everything") {
+	if _, out, _ := run(t, "status"); !strings.Contains(out, "DEGRADED   2 nodes (1 down), 1 volume\n") || !strings.Contains(out, "with 3 replicas of everything") {
 		t.Errorf("status:\n%s", out)
 	}
-	if _, out, _ := run(t, "volume", "create", "disk3", "1G"); out != "disk3: 1 GiB, thin, 1 copy   'nbd+unix:///disk3?socket=/x/nbd.sock'\n" {
+	if _, out, _ := run(t, "volume", "create", "disk3", "1G"); out != "disk3: 1 GiB, thin, 1 replica   'nbd+unix:///disk3?socket=/x/nbd.sock'\n" {
 		t.Errorf("create: %s", out)
 	}
 	if _, out, _ := run(t, "volume", "url", "disk1"); out != "nbd+unix:///disk1?socket=/run/atoll/nbd.sock\n" {
 		t.Errorf("url: %s", out)
 	}
-	if _, out, _ := run(t, "volume", "rm", "disk1", "-n"); out != "would move disk1 to the trash (5 MiB in each copy)\n" {
+	if _, out, _ := run(t, "volume", "rm", "disk1", "-n"); out != "would move disk1 to the trash (5 MiB per replica)\n" {
 		t.Errorf("rm -n: %s", out)
 	}
 }
@@ -172,10 +173,10 @@ func TestCheck(t *testing.T) {
 		code int
 		want string
 	}{
-		{&atollv1.CheckVolumeResponse{Blocks: 5}, ExitOK, "disk1 is consistent: 5 blocks mapped"},
-		{&atollv1.CheckVolumeResponse{DamagedBytes: 8192, RepairedBytes: 8192}, ExitOK, "8 KiB damaged, 8 KiB repaired"},
-		{&atollv1.CheckVolumeResponse{Problems: []string{"segment 7: gone"}}, ExitDamaged, "damaged    segment 7: gone"},
-		{&atollv1.CheckVolumeResponse{Unchecked: make([]string, 30)}, ExitUnavailable, "and 20 more"},
+		{&atollv1.CheckVolumeResponse{Blocks: 5}, client.ExitOK, "disk1 is consistent: 5 blocks mapped"},
+		{&atollv1.CheckVolumeResponse{DamagedBytes: 8192, RepairedBytes: 8192}, client.ExitOK, "8 KiB damaged, 8 KiB repaired"},
+		{&atollv1.CheckVolumeResponse{Problems: []string{"segment 7: gone"}}, client.ExitDamaged, "damaged    segment 7: gone"},
+		{&atollv1.CheckVolumeResponse{Unchecked: make([]string, 30)}, client.ExitUnavailable, "and 20 more"},
 	} {
 		f.check = w.r
 		code, out, _ := run(t, "volume", "check", "disk1", "--read")
@@ -229,34 +230,12 @@ func TestCompletion(t *testing.T) {
 	}
 }
 
-// Without a terminal progress is a line now and then, on standard error only,
-// and none when told so.
-func TestProgress(t *testing.T) {
-	var b strings.Builder
-	app := &App{Err: &b}
-	p := app.NewProgress("a-name-that-is-much-too-long", 2<<20)
-	p.Add(1 << 20)
-	p.Add(1 << 20)
-	p.Done()
-	if text := b.String(); !strings.HasPrefix(text, "a-name-that-is-much…: 100% 2 MiB ") || strings.Count(text, "\n") != 1 || strings.Contains(text, "\r") {
-		t.Errorf("progress: %q", text)
-	}
-	b.Reset()
-	app.noProgress = true
-	p = app.NewProgress("quiet", 1)
-	p.Add(1)
-	p.Done()
-	if b.Len() != 0 {
-		t.Errorf("--no-progress: %q", b.String())
-	}
-}
-
 // Every command has a man page that tells of its flags.
 func TestManPages(t *testing.T) {
 	dir := t.TempDir()
-	app := &App{In: strings.NewReader(""), Out: io.Discard, Err: io.Discard}
+	app := &App{App: client.App{In: strings.NewReader(""), Out: io.Discard, Err: io.Discard}}
 	root := New(app, "1.0")
-	if code := Run(t.Context(), app, root, []string{"man", dir}); code != ExitOK {
+	if code := Run(t.Context(), app, root, []string{"man", dir}); code != client.ExitOK {
 		t.Fatalf("exit code %d", code)
 	}
 	for page, want := range map[string]string{"atoll": `.B volume`, "atoll-volume-create": `\-\-redundancy`, "atoll-volume-export-diff": ".SH EXAMPLES"} {

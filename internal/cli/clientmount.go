@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -29,14 +30,14 @@ const redial = 2 * time.Second
 
 // clientMount starts the process and waits until the file system is there.
 func (a *App) clientMount(cmd *cobra.Command, what string, req *atollv1.MountRequest) error {
-	if os.Getuid() != 0 {
-		return api.WithHint(fmt.Errorf("mount %s on a machine without a server: %w", what, atoll.ErrDenied), "run it as root")
+	if err := a.ExportLogin(); err != nil {
+		return err
 	}
-	args := []string{"mount", "--foreground", "--quiet", "-o", "json", "--timeout", a.timeout.String(), "--flags", req.Flags}
+	args := []string{"mount", "--foreground", "--quiet", "-o", "json", "--timeout", a.Timeout.String(), "--flags", req.Flags}
 	if req.ReadOnly {
 		args = append(args, "--read-only")
 	}
-	for flag, file := range map[string]string{"--token-file": a.tokenFile, "--ca-file": a.caFile} {
+	for flag, file := range map[string]string{"--token-file": a.TokenFile, "--ca-file": a.CAFile} {
 		if file != "" {
 			path, err := filepath.Abs(file)
 			if err != nil {
@@ -45,16 +46,16 @@ func (a *App) clientMount(cmd *cobra.Command, what string, req *atollv1.MountReq
 			args = append(args, flag, path)
 		}
 	}
-	if a.server != "" {
-		args = append(args, "--server", a.server)
+	if a.Server != "" {
+		args = append(args, "--server", a.Server)
 	}
 	args = append(args, "--", what, req.Dir)
 	var m atollv1.MountInfo
 	if err := startHelper(args, clientLog(req.Dir), &m); err != nil {
 		return fmt.Errorf("mount %s: %w", what, err)
 	}
-	return a.show(&m, func() {
-		if !a.quiet {
+	return a.Show(&m, func() {
+		if !a.Quiet {
 			fmt.Fprintf(a.Out, "%s on %s\n", what, m.Dir)
 		}
 	})
@@ -62,7 +63,7 @@ func (a *App) clientMount(cmd *cobra.Command, what string, req *atollv1.MountReq
 
 // clientLog is what the process of a mount says. It stays only after an error.
 func clientLog(dir string) string {
-	return filepath.Join(attachDir(), "mount"+strings.ReplaceAll(dir, "/", "%")+".log")
+	return filepath.Join(AttachDir(), "mount"+strings.ReplaceAll(dir, "/", "%")+".log")
 }
 
 // serveMount is the process: it keeps the mount there until somebody unmounts it, or a
@@ -73,7 +74,7 @@ func (a *App) serveMount(ctx context.Context, req *atollv1.MountRequest) error {
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	defer signal.Stop(signals)
 	ctx = context.WithoutCancel(ctx)
-	now, err := a.relay(ctx, req)
+	now, err := a.relay(ctx, req, nil)
 	if err != nil {
 		return err
 	}
@@ -87,7 +88,7 @@ func (a *App) serveMount(ctx context.Context, req *atollv1.MountRequest) error {
 	for {
 		select {
 		case <-now.Done():
-			return removeIfThere(clientLog(req.Dir))
+			return RemoveIfThere(clientLog(req.Dir))
 		case <-signals:
 			if err := now.Unmount(false); err != nil {
 				fmt.Fprintln(a.Err, err)
@@ -95,28 +96,51 @@ func (a *App) serveMount(ctx context.Context, req *atollv1.MountRequest) error {
 			continue
 		case <-now.Lost():
 		}
-		fmt.Fprintf(a.Err, "%s: the server is lost, trying again\n", time.Now().Format(time.RFC3339))
+		fmt.Fprintf(a.Err, "%s: lost the connection to the server; retrying\n", time.Now().Format(time.RFC3339))
 		if err := now.Cut(); err != nil {
 			return err
 		}
+		var uncovered *fuse.UncoveredError // by this process, and not by somebody's umount
 		for now = nil; now == nil; {
 			select {
 			case <-signals:
 				return fuse.Clear(req.Dir)
 			case <-time.After(redial):
 			}
-			if name, _ := fuse.Found(req.Dir, time.Second); name == "" { // unmounted meanwhile
-				return removeIfThere(clientLog(req.Dir))
+			if name, _ := fuse.Found(req.Dir, time.Second); name == "" && uncovered == nil { // unmounted meanwhile
+				return RemoveIfThere(clientLog(req.Dir))
 			}
-			if now, err = a.relay(ctx, req); err != nil {
+			if now, err = a.relay(ctx, req, uncovered); err != nil {
 				fmt.Fprintln(a.Err, err)
+				errors.As(err, &uncovered)
+			}
+			if uncovered != nil && errors.Is(err, atoll.ErrNotExist) { // the directory or the file system is gone
+				return err
 			}
 		}
 	}
 }
 
+// dialMount asks the server to serve a mount. That is one for all users of the machine if root
+// makes it with an administrator's credential; otherwise guest is the only user.
+func dialMount(ctx context.Context, c *api.Client, req *atollv1.MountRequest) (conn net.Conn, guest *fuse.Guest, err error) {
+	address := files.Address(req.Name, req.Path)
+	var denied error
+	if os.Getuid() == 0 {
+		if conn, denied = c.Switch(ctx, address, files.MountProtocol); !errors.Is(denied, atoll.ErrDenied) {
+			return conn, nil, denied
+		}
+	}
+	guest = &fuse.Guest{UID: uint32(os.Getuid()), GID: uint32(os.Getgid())}
+	conn, err = c.Switch(ctx, fmt.Sprintf("%s?uid=%d&gid=%d", address, guest.UID, guest.GID), files.UserMountProtocol)
+	if denied != nil && errors.Is(err, atoll.ErrUnsupported) { // an older server, which wants root's token
+		err = denied
+	}
+	return conn, guest, err
+}
+
 // relay connects to the server and mounts, in the place of what was cut there.
-func (a *App) relay(ctx context.Context, req *atollv1.MountRequest) (m *fuse.Mount, err error) {
+func (a *App) relay(ctx context.Context, req *atollv1.MountRequest, uncovered *fuse.UncoveredError) (m *fuse.Mount, err error) {
 	flags, err := fuse.ParseFlags(req.Flags)
 	if err != nil {
 		return nil, fmt.Errorf("mount %s: %w", req.Name, err)
@@ -124,10 +148,10 @@ func (a *App) relay(ctx context.Context, req *atollv1.MountRequest) (m *fuse.Mou
 	if name, served := fuse.Found(req.Dir, time.Second); served {
 		return nil, api.WithHint(fmt.Errorf("mount on %s: %s is mounted there: %w", req.Dir, name, atoll.ErrExist), "atoll umount "+req.Dir)
 	}
-	err = a.work(ctx, func(ctx context.Context, c *api.Client) error {
-		ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {
+		ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 		defer cancel()
-		conn, err := c.Switch(ctx, files.Address(req.Name, req.Path), files.MountProtocol)
+		conn, guest, err := dialMount(ctx, c, req)
 		if err != nil {
 			return err
 		}
@@ -137,7 +161,7 @@ func (a *App) relay(ctx context.Context, req *atollv1.MountRequest) (m *fuse.Mou
 		} else if st, err := os.Stat(req.Dir); err != nil || !st.IsDir() {
 			return errors.Join(api.WithHint(fmt.Errorf("mount on %s: no such directory: %w", req.Dir, atoll.ErrNotExist), "mkdir -p "+req.Dir), conn.Close())
 		}
-		m, err = fuse.Relay(conn, req.Dir, fuse.Options{Name: req.Name, ReadOnly: readOnly, Flags: flags})
+		m, err = fuse.Relay(conn, req.Dir, fuse.Options{Name: req.Name, ReadOnly: readOnly, Flags: flags, Guest: guest, Uncovered: uncovered})
 		return err
 	})
 	return m, err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"connectrpc.com/connect"
@@ -14,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/transfer"
 )
 
@@ -22,11 +24,13 @@ func (a *App) volumeClone() *cobra.Command {
 	var snap snapFlag
 	cmd := &cobra.Command{
 		Use:   "clone NAME[@VERSION] NEW",
-		Short: "Make a new volume that begins as a version of another",
-		Long: `Make a new volume that begins as a version of another, at once and without
-copying. Without a version, one of the present state is made. Nothing has to be
-protected, and the parent may be deleted: its data live on as long as the clone
-needs them. "volume flatten" makes the clone independent.`,
+		Short: "Create a volume from a version of another",
+		Long: `Create a copy-on-write clone of a version. It is ready immediately and copies no
+data. If you name no version, one is taken of the current state. The version
+need not be protected, and the parent can be deleted: shared data is kept as
+long as the clone needs it.
+
+` + flattenHelp,
 		Example: "  atoll volume clone disk1@monday rescue\n  atoll volume clone disk1 try-out",
 		Args:    exactArgs(2, "NAME[@VERSION] and the new name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -36,17 +40,17 @@ needs them. "volume flatten" makes the clone independent.`,
 			}
 			req.Source, req.Name = s.String(), volumeName(args[1])
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				v, err := cloneVersion(ctx, c, &req)
+				v, err := CloneVersion(ctx, c, &req)
 				if err == nil {
-					v, err = (&image{c: c, name: req.Name}).volume(ctx)
+					v, err = (&Image{C: c, Name: req.Name}).Volume(ctx)
 				}
 				if err != nil {
-					return a.didYouMean(ctx, c, s.String(), err)
+					return a.DidYouMean(ctx, c, s.String(), err)
 				}
-				return a.show(v, func() {
+				return a.Show(v, func() {
 					fmt.Fprintf(a.Out, "%s: clone of %s", v.Name, parentOf(v, s.String()))
 					if v.SizeBytes > 0 {
-						fmt.Fprintf(a.Out, ", %s%s", a.size(v.SizeBytes), address(v))
+						fmt.Fprintf(a.Out, ", %s%s", a.Size(v.SizeBytes), address(v))
 					}
 					fmt.Fprintln(a.Out)
 				})
@@ -59,31 +63,31 @@ needs them. "volume flatten" makes the clone independent.`,
 	return cmd
 }
 
-// cloneVersion clones, and takes along the layout that rbd's images have.
-func cloneVersion(ctx context.Context, c *api.Client, req *atollv1.CloneVersionRequest) (*atollv1.Volume, error) {
-	s, err := parseSpec(req.Source)
+// CloneVersion clones, and takes along the layout that rbd's images have.
+func CloneVersion(ctx context.Context, c *api.Client, req *atollv1.CloneVersionRequest) (*atollv1.Volume, error) {
+	s, err := ParseSpec(req.Source)
 	if err != nil {
 		return nil, err
 	}
-	m := image{c: c, name: s.name}
-	vol, err := m.volume(ctx)
+	m := Image{C: c, Name: s.Name}
+	vol, err := m.Volume(ctx)
 	if err != nil {
 		return nil, err
 	}
 	props := map[string]string{}
-	for _, key := range []string{propSize, propOrder, propFeatures, propStripeUnit, propStripeCount} {
+	for _, key := range []string{PropSize, propOrder, PropFeatures, propStripeUnit, propStripeCount} {
 		if value := vol.Properties[key]; value != "" {
 			props[key] = value
 		}
 	}
-	if s.version != "" && s.version != versionCur {
-		r, err := m.list(ctx)
+	if s.Version != "" && s.Version != versionCur {
+		r, err := m.List(ctx)
 		if err != nil {
 			return nil, err
 		}
-		v := findVersion(r, s.version)
-		if v != nil && v.Properties[propSize] != "" {
-			props[propSize] = v.Properties[propSize]
+		v := findVersion(r, s.Version)
+		if v != nil && v.Properties[PropSize] != "" {
+			props[PropSize] = v.Properties[PropSize]
 		}
 	}
 	for key, value := range req.Properties {
@@ -108,29 +112,30 @@ func (a *App) volumeFlatten() *cobra.Command {
 	var background bool
 	cmd := &cobra.Command{
 		Use:   "flatten NAME",
-		Short: "Copy what a clone shares with its parent",
-		Long: `Copy what a clone shares with its parent, so that it needs the parent no more.
-It is hardly ever needed: clones of any depth are as fast as their parents, and
-parents may be deleted.`,
+		Short: "Make a clone independent of its parent",
+		Long: `Copy the data that a clone shares with its parent, so that it no longer depends
+on the parent. This works for clones of file systems and databases too. It is
+rarely needed: clones of any depth are as fast as their parents, and parents can
+be deleted.`,
 		Example: "  atoll volume flatten rescue\n  atoll volume flatten rescue --background; atoll task ls",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name := volumeName(args[0])
-			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				r, err := c.Versions.Flatten(ctx, connect.NewRequest(&atollv1.FlattenRequest{Name: name}))
 				if err != nil {
-					return a.didYouMean(ctx, c, name, err)
+					return a.DidYouMean(ctx, c, name, err)
 				}
 				task := r.Msg
 				if !background {
 					p := a.NewProgress(name, task.Total)
-					task, err = waitTask(ctx, c, task, p.Add)
+					task, err = WaitTask(ctx, c, task, p.Add)
 					p.Done()
 					if err != nil {
 						return err
 					}
 				}
-				return a.show(task, func() {
+				return a.Show(task, func() {
 					if background {
 						fmt.Fprintf(a.Out, "task %s: %s\n", task.Id, task.What)
 						return
@@ -140,7 +145,7 @@ parents may be deleted.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&background, "background", false, "do not wait for it")
+	cmd.Flags().BoolVar(&background, "background", false, "start the task and return immediately")
 	return cmd
 }
 
@@ -151,8 +156,8 @@ const (
 	taskCancelled = "cancelled"
 )
 
-// waitTask waits until a task ends and tells add of what it has done.
-func waitTask(ctx context.Context, c *api.Client, t *atollv1.Task, add func(int64)) (*atollv1.Task, error) {
+// WaitTask waits until a task ends and tells add of what it has done.
+func WaitTask(ctx context.Context, c *api.Client, t *atollv1.Task, add func(int64)) (*atollv1.Task, error) {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	told := int64(0)
@@ -164,7 +169,7 @@ func waitTask(ctx context.Context, c *api.Client, t *atollv1.Task, add func(int6
 		case taskFailed:
 			return t, fmt.Errorf("%s: %s: %w", t.What, t.Error, atoll.ErrIO)
 		case taskCancelled:
-			return t, fmt.Errorf("%s: it was cancelled: %w", t.What, atoll.ErrConflict)
+			return t, fmt.Errorf("%s: canceled: %w", t.What, atoll.ErrConflict)
 		default:
 			return t, nil
 		}
@@ -197,9 +202,9 @@ func (a *App) volumeChildren() *cobra.Command {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Versions.ListChildren(ctx, connect.NewRequest(&atollv1.ListChildrenRequest{Name: s.String(), Descendants: deep}))
 				if err != nil {
-					return a.didYouMean(ctx, c, s.String(), err)
+					return a.DidYouMean(ctx, c, s.String(), err)
 				}
-				return showList(a, r.Msg, r.Msg.Children, func() {
+				return client.ShowList(&a.App, r.Msg, r.Msg.Children, func() {
 					rows := make([][]string, 0, len(r.Msg.Children))
 					for _, ch := range r.Msg.Children {
 						state := ""
@@ -209,16 +214,16 @@ func (a *App) volumeChildren() *cobra.Command {
 						rows = append(rows, []string{ch.Name, ch.Parent, state})
 					}
 					if len(rows) == 0 {
-						a.hint("no clones")
+						a.Hint("no clones")
 						return
 					}
-					a.table([]string{"NAME", "OF", "STATE"}, rows)
+					a.Table([]string{"NAME", "OF", "STATE"}, rows)
 				})
 			})
 		},
 	}
 	snap.add(cmd)
-	cmd.Flags().BoolVar(&deep, "descendants", false, "also clones of clones")
+	cmd.Flags().BoolVar(&deep, "descendants", false, "include clones of clones")
 	return cmd
 }
 
@@ -227,14 +232,14 @@ func (a *App) volumeRename() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "rename NAME NEW",
 		Aliases: []string{"mv"},
-		Short:   "Give a volume another name or directory",
+		Short:   "Rename a volume or move it to another directory",
 		Example: "  atoll volume rename disk1 archive/disk1",
 		Args:    exactArgs(2, "a name and the new name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.rename(cmd, volumeName(args[0]), volumeName(args[1]), replace)
 		},
 	}
-	cmd.Flags().BoolVar(&replace, "replace", false, "move a volume of the new name to the trash")
+	cmd.Flags().BoolVar(&replace, "replace", false, "if the new name exists, move that volume to the trash")
 	return cmd
 }
 
@@ -242,24 +247,24 @@ func (a *App) rename(cmd *cobra.Command, from, to string, replace bool) error {
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		r, err := c.Names.Rename(ctx, connect.NewRequest(&atollv1.RenameRequest{From: from, To: to, Replace: replace}))
 		if err != nil {
-			return a.didYouMean(ctx, c, from, err)
+			return a.DidYouMean(ctx, c, from, err)
 		}
-		return a.show(r.Msg, func() { fmt.Fprintf(a.Out, "%s is %s now\n", from, r.Msg.Path) })
+		return a.Show(r.Msg, func() { fmt.Fprintf(a.Out, "renamed %s to %s\n", from, r.Msg.Path) })
 	})
 }
 
 func (a *App) volumeCopy() *cobra.Command {
-	var t transferFlags
+	var t TransferFlags
 	var history bool
 	var snap snapFlag
 	var req atollv1.CreateVolumeRequest
 	cmd := &cobra.Command{
 		Use:     "cp NAME[@VERSION] NEW",
 		Aliases: []string{"copy"},
-		Short:   "Copy a volume, with --history all its versions too",
-		Long: `Copy a volume's data to a new volume that shares nothing with it. What is copied
-is one consistent state, also while the volume is in use. With --history the
-copy gets all versions. "volume clone" makes a copy at once, without copying.`,
+		Short:   "Copy a volume, with --history including its versions",
+		Long: `Copy a volume's data to a new, independent volume. The copy is a consistent
+point-in-time image, even while the volume is in use. With --history it includes
+all versions. For an instant copy-on-write copy, use "volume clone".`,
 		Example: "  atoll volume cp disk1@monday disk2\n  atoll volume cp disk1 archive/disk1 --history",
 		Args:    exactArgs(2, "NAME[@VERSION] and the new name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -267,23 +272,23 @@ copy gets all versions. "volume clone" makes a copy at once, without copying.`,
 			if err != nil {
 				return err
 			}
-			if history && s.version != "" {
-				return usagef("--history copies all versions; name the volume alone: %s", s.name)
+			if history && s.Version != "" {
+				return client.Usagef("--history copies all versions; name the volume without one: %s", s.Name)
 			}
 			req.Name = volumeName(args[1])
-			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				p := a.NewProgress(s.name, 0)
-				res, err := copyImage(ctx, c, s, &req, copyOptions{history, t, p.Reach})
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+				p := a.NewProgress(s.Name, 0)
+				res, err := CopyImage(ctx, c, s, &req, CopyOptions{history, t, p.Reach})
 				p.Done()
 				if err != nil {
-					return a.didYouMean(ctx, c, s.String(), err)
+					return a.DidYouMean(ctx, c, s.String(), err)
 				}
-				v, err := (&image{c: c, name: req.Name}).volume(ctx)
+				v, err := (&Image{C: c, Name: req.Name}).Volume(ctx)
 				if err != nil {
 					return err
 				}
-				return a.show(v, func() {
-					fmt.Fprintf(a.Out, "%s: %s copied, %s of data%s%s\n", v.Name, a.size(res.Bytes), a.size(res.Data), withVersions(res.Versions), address(v))
+				return a.Show(v, func() {
+					fmt.Fprintf(a.Out, "%s: %s copied, %s of data%s%s\n", v.Name, a.Size(res.Bytes), a.Size(res.Data), withVersions(res.Versions), address(v))
 				})
 			})
 		},
@@ -302,32 +307,62 @@ func withVersions(n int) string {
 	return ", " + count(n, "version")
 }
 
-type copyOptions struct {
-	history  bool
-	flags    transferFlags
-	progress func(done, total int64)
+// CopyOptions are the options of CopyImage.
+type CopyOptions struct {
+	History  bool
+	Flags    TransferFlags
+	Progress func(done, total int64)
 }
 
-// copyImage copies a volume through this process.
-func copyImage(ctx context.Context, c *api.Client, s spec, req *atollv1.CreateVolumeRequest, o copyOptions) (transfer.Result, error) {
-	src := &image{c: c, name: s.name, conns: o.flags.conns}
-	dst := &maker{&image{c: c, name: req.Name, conns: o.flags.conns}, req}
-	from := transfer.Image(headOnly{src, s.version})
-	if o.history {
-		from = src
+// CopyImage copies a volume through this process.
+func CopyImage(ctx context.Context, c *api.Client, s Spec, req *atollv1.CreateVolumeRequest, o CopyOptions) (transfer.Result, error) {
+	src := &Image{C: c, Name: s.Name, Conns: o.Flags.Conns}
+	dst := &Maker{&Image{C: c, Name: req.Name, Conns: o.Flags.Conns}, req}
+	from := transfer.Image(headOnly{src, s.Version})
+	if o.History {
+		from = upTo{headOnly{src, s.Version}}
 	}
 	r, w := io.Pipe()
 	var res, in transfer.Result
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() (err error) {
-		res, err = transfer.ExportImage(ctx, from, w, transfer.ExportOptions{Concurrency: o.flags.concurrency, Progress: o.progress})
+		res, err = transfer.ExportImage(ctx, from, w, transfer.ExportOptions{Concurrency: o.Flags.Concurrency, Progress: o.Progress})
 		return errors.Join(err, w.CloseWithError(err))
 	})
 	g.Go(func() (err error) {
-		in, err = transfer.ImportImage(ctx, dst, r, transfer.ImportOptions{Concurrency: o.flags.concurrency})
+		in, err = transfer.ImportImage(ctx, dst, r, transfer.ImportOptions{Concurrency: o.Flags.Concurrency})
 		return errors.Join(err, r.CloseWithError(err))
 	})
 	err := g.Wait()
 	res.Versions = in.Versions
 	return res, err
 }
+
+// upTo shows an image with the history that it had at a version, which is its head.
+type upTo struct{ headOnly }
+
+// Versions implements transfer.Image.
+func (u upTo) Versions(ctx context.Context) ([]transfer.Version, error) {
+	all, err := u.Image.Versions(ctx)
+	if i := slices.IndexFunc(all, func(v transfer.Version) bool { return v.Name == u.version }); i >= 0 {
+		all = all[:i+1]
+	}
+	return all, err
+}
+
+// ChangeLayout is Properties for a clone or copy of a volume with the given properties. It
+// also records default values, in whose place those of the source would be inherited.
+func (o *ImportOptions) ChangeLayout(source map[string]string) {
+	if o.Layout == nil {
+		return
+	}
+	h := Header(source)
+	o.Layout(&h)
+	o.Req.Properties = map[string]string{
+		propOrder: fmt.Sprint(h.Order), PropFeatures: fmt.Sprint(h.Features),
+		propStripeUnit: fmt.Sprint(h.StripeUnit), propStripeCount: fmt.Sprint(h.StripeCount),
+	}
+}
+
+// flattenHelp names a command that exists only under "volume", so reword leaves it alone.
+const flattenHelp = `"atoll volume flatten" makes a clone of any kind independent of its parent.`

@@ -15,40 +15,49 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // Restore fills a new data directory, or an external etcd, with a backup of the
-// metadata. It returns in a sentence what there is now.
-type Restore func(ctx context.Context, backup io.Reader, data string, etcd []string) (string, error)
+// metadata. settings are flags of a server. It returns in a sentence what there is now.
+type Restore func(ctx context.Context, backup io.Reader, settings []string) (string, error)
 
 // ClusterCommand is "atoll cluster": backup and restore of the metadata.
 func (a *App) ClusterCommand(restore Restore) *cobra.Command {
-	cmd := &cobra.Command{Use: "cluster", Short: "Back up the cluster's metadata, and restore them", GroupID: "look"}
+	cmd := &cobra.Command{Use: "cluster", Short: "Back up and restore the cluster's metadata", GroupID: "look"}
 	cmd.AddCommand(&cobra.Command{
 		Use:   "backup FILE",
 		Short: "Write the cluster's metadata to a file",
 		Long: `Write the cluster's metadata to a file: nodes, names, users, owners, settings,
-and the key of the cluster's authority. Keep it as safe as a password. The
-data themselves are on the nodes and are not part of it. A backup need not be
-new: what happened since is found on the nodes again.`,
+and the private key of the cluster's CA. Protect the file like a password. It
+contains no user data. An old backup is still usable: a restore recovers later
+changes from the storage nodes.`,
 		Args:    cobra.ExactArgs(1),
 		Example: "  atoll cluster backup /backup/atoll-$(date +%F).meta",
 		RunE:    func(cmd *cobra.Command, args []string) error { return a.backupCluster(cmd, args[0]) },
 	})
-	var data string
 	var etcd []string
+	settings := []struct{ name, usage string }{
+		{"data", "new directory for the server's data"},
+		{"config", "server configuration file with the settings of the external etcd"},
+		{"etcd-ca", "CA (PEM) of the external etcd's certificates"},
+		{"etcd-cert", "client certificate (PEM) for the external etcd"},
+		{"etcd-key", "private key (PEM) of the client certificate"},
+		{"etcd-user", "user of the external etcd"},
+		{"etcd-password-file", "file with that user's password"},
+	}
 	r := &cobra.Command{
 		Use:   "restore FILE",
-		Short: "Begin anew with the metadata of a backup, when all controllers are lost",
-		Long: `Make a new controller of a backup, when all controllers are lost but storage
-nodes are left. Start the server on the directory afterwards, best at the
-address of one of the lost controllers; else start the servers that are left
-with --join and its address. When the storage nodes are back, the cluster
-compares the backup with what they hold, and goes on from the newest state of
-every volume.
+		Short: "Rebuild a controller from a backup after losing all controllers",
+		Long: `Create a new controller from a metadata backup, after all controllers were lost
+but storage nodes survived. Then start a server on the new data directory,
+preferably at the address of a lost controller; otherwise restart the surviving
+servers with --join and the new address. Once the storage nodes are back, the
+cluster reconciles the backup with their contents and continues from the latest
+state of every volume.
 
-With --etcd and without --data it only fills an external etcd that lost its
-data. Stop the servers before, and start them again as they are afterwards.`,
+With --etcd and without --data, the command only refills an external etcd that
+lost its data. Stop all servers first, and start them unchanged afterwards.`,
 		Args: cobra.ExactArgs(1),
 		Example: "  atoll cluster restore atoll.meta --data /var/lib/atoll\n  atoll server --data /var/lib/atoll --listen 10.0.0.1:7400\n" +
 			"  atoll cluster restore atoll.meta --etcd http://10.0.0.8:2379",
@@ -58,15 +67,26 @@ data. Stop the servers before, and start them again as they are afterwards.`,
 				return fmt.Errorf("%v: %w", err, atoll.ErrNotExist)
 			}
 			defer f.Close()
-			text, err := restore(cmd.Context(), f, data, etcd)
+			var flags []string
+			for _, s := range settings {
+				if value := cmd.Flags().Lookup(s.name).Value.String(); value != "" {
+					flags = append(flags, "--"+s.name+"="+value)
+				}
+			}
+			for _, endpoint := range etcd {
+				flags = append(flags, "--etcd="+endpoint)
+			}
+			text, err := restore(cmd.Context(), f, flags)
 			if err == nil {
 				fmt.Fprintln(a.Out, text)
 			}
 			return err
 		},
 	}
-	r.Flags().StringVar(&data, "data", "", "new directory for the server's data")
-	r.Flags().StringSliceVar(&etcd, "etcd", nil, "endpoints of an external etcd to fill, which is empty")
+	for _, s := range settings {
+		r.Flags().String(s.name, "", s.usage)
+	}
+	r.Flags().StringSliceVar(&etcd, "etcd", nil, "endpoints of an empty external etcd to restore into")
 	r.MarkFlagsOneRequired("data", "etcd")
 	cmd.AddCommand(r)
 	return cmd
@@ -75,11 +95,11 @@ data. Stop the servers before, and start them again as they are afterwards.`,
 // backupCluster writes the file beside its name first, so that a backup that was
 // cut short never takes the place of a good one.
 func (a *App) backupCluster(cmd *cobra.Command, path string) error {
-	if path == "-" && isTerminal(a.Out) {
-		return usagef("a backup is no text for a terminal; name a file")
+	if path == "-" && client.IsTerminal(a.Out) {
+		return client.Usagef("refusing to write a backup to a terminal; name a file")
 	}
 	var all bytes.Buffer
-	err := a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+	err := a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 		in, err := c.Members.BackupCluster(ctx, connect.NewRequest(&atollv1.BackupClusterRequest{}))
 		if err != nil {
 			return err
@@ -113,6 +133,6 @@ func (a *App) backupCluster(cmd *cobra.Command, path string) error {
 		_ = os.Remove(f.Name())
 		return fmt.Errorf("write %s: %w", path, err)
 	}
-	a.hint("%s: %s; it holds the key of the cluster's authority, so keep it secret", path, FormatSize(int64(size)))
+	a.Hint("%s: %s; it contains the key of the cluster's CA, so keep it secret", path, client.FormatSize(int64(size)))
 	return nil
 }

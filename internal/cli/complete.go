@@ -11,6 +11,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // completeTime bounds what a shell waits for when it completes a name.
@@ -38,11 +39,11 @@ func (a *App) completeArgs(cmd *cobra.Command, args []string, prefix string) ([]
 	case word == "FILE" || word == "FIRST" || word == "SECOND":
 		return nil, cobra.ShellCompDirectiveDefault
 	case strings.HasPrefix(word, "NAME") && strings.Contains(word, "@VERSION") && at:
-		return a.completeVersions(args, volume, prefix)
+		return a.CompleteVersions(args, volume, prefix)
 	case strings.HasPrefix(word, "PATH"):
 		return a.completeTree(args, prefix)
 	case strings.HasPrefix(word, "NAME"):
-		names, d := a.completeVolumes(cmd, args, prefix)
+		names, d := a.CompleteVolumes(cmd, args, prefix)
 		if strings.HasPrefix(word, "NAME@VERSION") {
 			for i, n := range names {
 				names[i] = strings.Replace(n, "\t", "@\t", 1)
@@ -54,10 +55,10 @@ func (a *App) completeArgs(cmd *cobra.Command, args []string, prefix string) ([]
 	return nil, cobra.ShellCompDirectiveNoFileComp
 }
 
-// completeVersions completes NAME@VERSION.
-func (a *App) completeVersions(args []string, volume, prefix string) ([]string, cobra.ShellCompDirective) {
+// CompleteVersions completes NAME@VERSION.
+func (a *App) CompleteVersions(args []string, volume, prefix string) ([]string, cobra.ShellCompDirective) {
 	return a.complete(args, prefix, func(ctx context.Context, c *api.Client) (names []string, err error) {
-		r, err := (&image{c: c, name: volumeName(volume)}).list(ctx)
+		r, err := (&Image{C: c, Name: volumeName(volume)}).List(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -75,10 +76,10 @@ func (a *App) completeTree(args []string, prefix string) ([]string, cobra.ShellC
 		dir = prefix[:i]
 	}
 	all, d := a.complete(args, prefix, func(ctx context.Context, c *api.Client) (names []string, err error) {
-		entries, err := listTree(ctx, c, cleanPath(dir), false)
+		entries, err := ListTree(ctx, c, cleanPath(dir), false)
 		for _, e := range entries {
 			name := e.Path
-			if e.Kind == kindDir {
+			if e.Kind == KindDir {
 				name += "/"
 			}
 			names = append(names, name+"\t"+e.Kind)
@@ -94,7 +95,7 @@ func (a *App) completeTree(args []string, prefix string) ([]string, cobra.ShellC
 // completeTrash completes the ids of what is in the trash.
 func (a *App) completeTrash(_ *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 	return a.complete(args, prefix, func(ctx context.Context, c *api.Client) (ids []string, err error) {
-		all, err := listTrash(ctx, c)
+		all, err := ListTrash(ctx, c)
 		for _, e := range all {
 			ids = append(ids, shortID(e.Id, all)+"\t"+e.Path)
 		}
@@ -102,15 +103,15 @@ func (a *App) completeTrash(_ *cobra.Command, args []string, prefix string) ([]s
 	})
 }
 
-// completeVolumes completes volume names, quickly or not at all.
-func (a *App) completeVolumes(_ *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+// CompleteVolumes completes volume names, quickly or not at all.
+func (a *App) CompleteVolumes(_ *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 	return a.complete(args, prefix, func(ctx context.Context, c *api.Client) (names []string, err error) {
 		r, err := c.Volumes.ListVolumes(ctx, connect.NewRequest(&atollv1.ListVolumesRequest{}))
 		if err != nil {
 			return nil, err
 		}
 		for _, v := range r.Msg.Volumes {
-			names = append(names, v.Name+"\t"+FormatSize(v.SizeBytes))
+			names = append(names, v.Name+"\t"+client.FormatSize(v.SizeBytes))
 		}
 		return names, nil
 	})
@@ -135,7 +136,7 @@ func (a *App) CompleteNodes(_ *cobra.Command, args []string, prefix string) ([]s
 
 // complete asks the server for words and keeps those that fit.
 func (a *App) complete(args []string, prefix string, ask func(context.Context, *api.Client) ([]string, error)) ([]string, cobra.ShellCompDirective) {
-	c, err := a.dial()
+	c, err := a.Dial()
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}

@@ -19,11 +19,11 @@ import (
 func (a *App) consoleCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "console",
-		Short:   "Print an address that opens the console in a browser",
+		Short:   "Print a login URL for the web console",
 		GroupID: "look",
-		Long: `Print an address that opens the console in a browser and logs in as root. It
-works once and for ten minutes. Users other than root open the server's address
-and log in with name and password.`,
+		Long: `Print a URL that opens the web console and logs in as root. It can be used once,
+within ten minutes. Other users open the server's address and log in with their
+name and password.`,
 		Example: `  atoll console`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -33,7 +33,7 @@ and log in with name and password.`,
 					return err
 				}
 				fmt.Fprintln(a.Out, url)
-				a.hint("works once, until %s", end.Local().Format(time.TimeOnly))
+				a.Hint("valid for one login, until %s", end.Local().Format(time.TimeOnly))
 				return nil
 			})
 		},
@@ -63,5 +63,5 @@ func ConsoleURL(ctx context.Context, c *api.Client) (url string, end time.Time, 
 		}
 		return scheme + "://" + p.Api + "/#login=" + code, end, nil
 	}
-	return "", end, fmt.Errorf("the server does not tell its address: %w", atoll.ErrUnavailable)
+	return "", end, fmt.Errorf("the server did not report its address: %w", atoll.ErrUnavailable)
 }

@@ -8,22 +8,23 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // controllerCommand is about the servers that keep the cluster's metadata.
 func (a *App) controllerCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "controller",
-		Short:   "Look at the servers that keep the metadata, add and remove them",
+		Short:   "List, add and remove controllers (etcd members)",
 		GroupID: "look",
-		Long: `A controller keeps a copy of the cluster's metadata. A change counts when more
-than half of the controllers have it: one alone is enough to begin with, three
-go on without one of them, five without two. Any running server can become
-one, or cease to be one, without a break. Name a server by its host name, its
-API address or its id.`,
+		Long: `A controller holds a replica of the cluster's metadata. A change commits when a
+majority of controllers has it: one controller is enough to start, three
+tolerate one failure, five tolerate two. Any running server can become a
+controller, or stop being one, without a restart. Identify a server by its host
+name, API address or ID.`,
 	}
 	show := func(r *atollv1.ListControllersResponse) error {
-		return showList(a, r, r.Controllers, func() { a.printControllers(r.Controllers) })
+		return client.ShowList(&a.App, r, r.Controllers, func() { a.printControllers(r.Controllers) })
 	}
 	cmd.AddCommand(&cobra.Command{
 		Use:     "ls",
@@ -41,7 +42,7 @@ API address or its id.`,
 		},
 	})
 	add := func(cmd *cobra.Command, server, old string) error {
-		return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+		return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 			r, err := c.Members.AddController(ctx, connect.NewRequest(&atollv1.AddControllerRequest{Server: server, Replaces: old}))
 			if err != nil {
 				return err
@@ -57,19 +58,20 @@ API address or its id.`,
 		RunE:    func(cmd *cobra.Command, args []string) error { return add(cmd, args[0], "") },
 	}, &cobra.Command{
 		Use:     "replace OLD NEW",
-		Short:   "Put a running server in the place of a controller, dead or alive",
+		Short:   "Replace a controller, up or down, with a running server",
 		Args:    cobra.ExactArgs(2),
 		Example: "  atoll controller replace host1 host4",
 		RunE:    func(cmd *cobra.Command, args []string) error { return add(cmd, args[1], args[0]) },
 	}, &cobra.Command{
 		Use:   "remove SERVER",
-		Short: "Have a server, dead or alive, be no controller any more",
-		Long: `Have a server, dead or alive, be no controller any more. Its storage nodes and
-volumes stay as they are. One that was away finds out when it is back.`,
+		Short: "Remove the controller role from a server, up or down",
+		Long: `Remove the controller role from a server, whether it is up or down. Its storage
+nodes and volumes are not affected. A server that is down learns of the change
+when it starts again.`,
 		Args:    cobra.ExactArgs(1),
 		Example: "  atoll controller remove host1",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				r, err := c.Members.RemoveController(ctx, connect.NewRequest(&atollv1.RemoveControllerRequest{Server: args[0]}))
 				if err != nil {
 					return err
@@ -102,11 +104,11 @@ func (a *App) printControllers(list []*atollv1.Controller) {
 		}
 		rows = append(rows, []string{c.Id, c.Host, state, c.Api, c.Address})
 	}
-	a.table([]string{"ID", "HOST", "STATE", "API", "PEERS"}, rows)
+	a.Table([]string{"ID", "HOST", "STATE", "API", "PEERS"}, rows)
 	switch spare := up - (voters/2 + 1); {
 	case spare <= 0 && voters > 1:
-		a.hint("if one more goes, the cluster stands still; \"atoll controller replace\" puts a running server in the place of a dead one")
+		a.Hint("one more controller failure loses the quorum; \"atoll controller replace\" replaces a failed controller with a running server")
 	case voters%2 == 0:
-		a.hint("%d controllers bear no more losses than %d; add one, or remove one", voters, voters-1)
+		a.Hint("%d controllers tolerate no more failures than %d; add or remove one", voters, voters-1)
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 func (a *App) dbDiff() *cobra.Command {
@@ -18,8 +19,8 @@ func (a *App) dbDiff() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "diff NAME@VERSION",
 		Short: "List the keys that changed since a version",
-		Long: `List the keys that were added (+), removed (-) or written (M) since a version,
-with their types. In JSON keys are in base64.`,
+		Long: `List the keys that were added (+), removed (-) or modified (M) since a version,
+with their types. JSON output encodes keys in base64.`,
 		Example:           "  atoll db diff todo@monday\n  atoll db diff todo@monday --to tuesday",
 		GroupID:           "versions",
 		Args:              exactArgs(1, "NAME@VERSION"),
@@ -27,17 +28,17 @@ with their types. In JSON keys are in base64.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name, from, _ := strings.Cut(args[0], "@")
 			if from == "" {
-				return usagef("%s names no version; want NAME@VERSION", args[0])
+				return client.Usagef("%s names no version; want NAME@VERSION", args[0])
 			}
 			if name = volumeName(name); to != "" {
 				name += "@" + to
 			}
-			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				return a.printKeyChanges(ctx, c, &atollv1.DiffRequest{Name: name, From: from, Keys: true})
 			})
 		},
 	}
-	cmd.Flags().StringVar(&to, "to", "", "the later version (default: the present state)")
+	cmd.Flags().StringVar(&to, "to", "", "the later version (default: the current state)")
 	return cmd
 }
 
@@ -50,11 +51,11 @@ func (a *App) printKeyChanges(ctx context.Context, c *api.Client, req *atollv1.D
 	all := []*atollv1.KeyChange{}
 	for stream.Receive() {
 		for _, k := range stream.Msg().Keys {
-			switch a.output {
+			switch a.Output {
 			case "json":
 				all = append(all, k)
 			case "jsonl":
-				err = a.plain(k)
+				err = a.Plain(k)
 			default:
 				_, err = fmt.Fprintln(a.Out, keyChangeLine(k))
 			}
@@ -63,10 +64,10 @@ func (a *App) printKeyChanges(ctx context.Context, c *api.Client, req *atollv1.D
 			}
 		}
 	}
-	if err := stream.Err(); err != nil || a.output != "json" {
+	if err := stream.Err(); err != nil || a.Output != "json" {
 		return err
 	}
-	return a.plain(all)
+	return a.Plain(all)
 }
 
 // keyChangeLine has the key in quotes unless it is plain text.

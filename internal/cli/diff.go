@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/host"
 )
 
@@ -22,8 +23,9 @@ func (a *App) volumeDiff() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "diff NAME[@VERSION]",
 		Short: "List the ranges that differ between two versions",
-		Long: `List the ranges that differ between --from-snap (or nothing) and a version or
-the present state, in whole blocks of 4 KiB. "zero" ranges read as zeros now.`,
+		Long: `List the ranges, in 4 KiB blocks, that differ between --from-snap (default: an
+empty volume) and a version or the current state. Ranges marked "zero" read as
+zeros in the later state.`,
 		Example: "  atoll volume diff disk1 --from-snap monday\n  atoll volume diff disk1@tuesday --from-snap monday -o jsonl",
 		Args:    exactArgs(1, "NAME or NAME@VERSION"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -31,9 +33,9 @@ the present state, in whole blocks of 4 KiB. "zero" ranges read as zeros now.`,
 			if err != nil {
 				return err
 			}
-			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				err := a.printDiff(ctx, c, &atollv1.DiffRequest{Name: s.String(), From: from})
-				return a.didYouMean(ctx, c, s.String(), err)
+				return a.DidYouMean(ctx, c, s.String(), err)
 			})
 		},
 	}
@@ -58,19 +60,19 @@ func alsoFrom(cmd *cobra.Command) {
 const diffRow = "%14s  %14s  %s\n"
 
 func (a *App) printDiff(ctx context.Context, c *api.Client, req *atollv1.DiffRequest) error {
-	if a.output == "json" {
+	if a.Output == "json" {
 		return a.printDiffJSON(ctx, c, req)
 	}
 	var changed, zeroed int64
-	err := diff(ctx, c, req, func(e *atollv1.Extent) bool {
+	err := Diff(ctx, c, req, func(e *atollv1.Extent) bool {
 		kind := "data"
 		if e.Zero {
 			kind, zeroed = "zero", zeroed+e.Length
 		} else {
 			changed += e.Length
 		}
-		if a.output == "jsonl" {
-			return a.json(e) == nil
+		if a.Output == "jsonl" {
+			return a.JSON(e) == nil
 		}
 		if changed+zeroed == e.Length {
 			fmt.Fprintf(a.Out, diffRow, "OFFSET", "LENGTH", "KIND")
@@ -78,8 +80,8 @@ func (a *App) printDiff(ctx context.Context, c *api.Client, req *atollv1.DiffReq
 		fmt.Fprintf(a.Out, diffRow, strconv.FormatInt(e.Offset, 10), strconv.FormatInt(e.Length, 10), kind)
 		return true
 	})
-	if err == nil && a.output == "table" {
-		a.hint("%s of data, %s of zeros", FormatSize(changed), FormatSize(zeroed))
+	if err == nil && a.Output == "table" {
+		a.Hint("%s of data, %s of zeros", client.FormatSize(changed), client.FormatSize(zeroed))
 	}
 	return err
 }
@@ -113,11 +115,11 @@ func (a *App) printDiffJSON(ctx context.Context, c *api.Client, req *atollv1.Dif
 		return err
 	}
 	all.Size = size
-	return a.plain(all)
+	return a.Plain(all)
 }
 
-// usage is what one state of a volume takes.
-type usage struct {
+// Usage is what one state of a volume takes.
+type Usage struct {
 	Name        string `json:"name"`
 	ID          string `json:"id"`
 	Snapshot    string `json:"snapshot,omitempty"`
@@ -130,21 +132,21 @@ func (a *App) volumeUsage() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "du [NAME[@VERSION]]...",
 		Aliases: []string{"disk-usage"},
-		Short:   "Show what volumes and their versions take",
-		Long: `Show what volumes and their versions take: of each version, and of the present
-state, the data that changed since the version before it.`,
+		Short:   "Show the space used by volumes and their versions",
+		Long: `Show the space used by volumes and their versions. Each version, and the current
+state, counts the data that changed since the previous version.`,
 		Example: "  atoll volume du\n  atoll volume du disk1",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				var all []usage
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+				var all []Usage
 				specs, err := specsOrAll(ctx, c, args)
 				if err != nil {
 					return err
 				}
 				for _, s := range specs {
-					u, err := volumeUsage(ctx, c, s)
+					u, err := VolumeUsage(ctx, c, s)
 					if err != nil {
-						return a.didYouMean(ctx, c, s.String(), err)
+						return a.DidYouMean(ctx, c, s.String(), err)
 					}
 					all = append(all, u...)
 				}
@@ -163,10 +165,10 @@ state, the data that changed since the version before it.`,
 }
 
 // specsOrAll reads the arguments; none means all volumes.
-func specsOrAll(ctx context.Context, c *api.Client, args []string) ([]spec, error) {
-	var out []spec
+func specsOrAll(ctx context.Context, c *api.Client, args []string) ([]Spec, error) {
+	var out []Spec
 	for _, arg := range args {
-		s, err := parseSpec(arg)
+		s, err := ParseSpec(arg)
 		if err != nil {
 			return nil, err
 		}
@@ -177,51 +179,51 @@ func specsOrAll(ctx context.Context, c *api.Client, args []string) ([]spec, erro
 	}
 	vols, err := listVolumes(ctx, c)
 	for _, v := range vols {
-		out = append(out, spec{name: v.Name})
+		out = append(out, Spec{Name: v.Name})
 	}
 	return out, err
 }
 
-// volumeUsage reckons what a volume takes, or one of its versions.
-func volumeUsage(ctx context.Context, c *api.Client, s spec) ([]usage, error) {
-	m := image{c: c, name: s.name}
-	vol, err := m.volume(ctx)
+// VolumeUsage reckons what a volume takes, or one of its versions.
+func VolumeUsage(ctx context.Context, c *api.Client, s Spec) ([]Usage, error) {
+	m := Image{C: c, Name: s.Name}
+	vol, err := m.Volume(ctx)
 	if err != nil {
 		return nil, err
 	}
-	r, err := m.list(ctx)
+	r, err := m.List(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var only *atollv1.Version
-	if s.version != "" && s.version != versionCur {
-		if only = findSnap(r, s.version); only == nil {
-			return nil, fmt.Errorf("version %q of volume %q: %w", s.version, s.name, atoll.ErrNotExist)
+	if s.Version != "" && s.Version != versionCur {
+		if only = FindSnap(r, s.Version); only == nil {
+			return nil, fmt.Errorf("version %q of volume %q: %w", s.Version, s.Name, atoll.ErrNotExist)
 		}
 	}
-	var out []usage
+	var out []Usage
 	before := ""
 	for _, v := range r.Versions {
 		number := strconv.FormatUint(v.Number, 10)
 		if only == nil || only == v {
-			used, err := changedBytes(ctx, c, &atollv1.DiffRequest{Name: s.name + "@" + number, From: before})
+			used, err := changedBytes(ctx, c, &atollv1.DiffRequest{Name: s.Name + "@" + number, From: before})
 			if err != nil {
 				return nil, err
 			}
-			out = append(out, usage{vol.Name, vol.Id, versionName(v), v.Number, exactSize(v.Properties, v.SizeBytes), used})
+			out = append(out, Usage{vol.Name, vol.Id, versionName(v), v.Number, ExactSize(v.Properties, v.SizeBytes), used})
 		}
 		before = number
 	}
 	if only != nil {
 		return out, nil
 	}
-	used, err := changedBytes(ctx, c, &atollv1.DiffRequest{Name: s.name, From: before})
-	return append(out, usage{Name: vol.Name, ID: vol.Id, Provisioned: exactSize(vol.Properties, vol.SizeBytes), Used: used}), err
+	used, err := changedBytes(ctx, c, &atollv1.DiffRequest{Name: s.Name, From: before})
+	return append(out, Usage{Name: vol.Name, ID: vol.Id, Provisioned: ExactSize(vol.Properties, vol.SizeBytes), Used: used}), err
 }
 
 // changedBytes counts the data of a diff.
 func changedBytes(ctx context.Context, c *api.Client, req *atollv1.DiffRequest) (n int64, err error) {
-	err = diff(ctx, c, req, func(e *atollv1.Extent) bool {
+	err = Diff(ctx, c, req, func(e *atollv1.Extent) bool {
 		if !e.Zero {
 			n += e.Length
 		}
@@ -230,13 +232,13 @@ func changedBytes(ctx context.Context, c *api.Client, req *atollv1.DiffRequest) 
 	return n, err
 }
 
-func (a *App) printUsage(all []usage) error {
-	switch a.output {
+func (a *App) printUsage(all []Usage) error {
+	switch a.Output {
 	case "json":
-		return a.plain(map[string][]usage{"images": all})
+		return a.Plain(map[string][]Usage{"images": all})
 	case "jsonl":
 		for _, u := range all {
-			if err := a.plain(u); err != nil {
+			if err := a.Plain(u); err != nil {
 				return err
 			}
 		}
@@ -252,41 +254,41 @@ func (a *App) printUsage(all []usage) error {
 			provisioned += u.Provisioned
 		}
 		used += u.Used
-		rows = append(rows, []string{name, a.size(u.Provisioned), a.size(u.Used)})
+		rows = append(rows, []string{name, a.Size(u.Provisioned), a.Size(u.Used)})
 	}
 	if len(all) > 1 {
-		rows = append(rows, []string{"<TOTAL>", a.size(provisioned), a.size(used)})
+		rows = append(rows, []string{"<TOTAL>", a.Size(provisioned), a.Size(used)})
 	}
-	a.table([]string{"NAME", ">PROVISIONED", ">USED"}, rows)
+	a.Table([]string{"NAME", ">PROVISIONED", ">USED"}, rows)
 	return nil
 }
 
 func (a *App) volumeSparsify() *cobra.Command {
-	var t transferFlags
+	var t TransferFlags
 	cmd := &cobra.Command{
 		Use:   "sparsify NAME",
-		Short: "Give back the room of blocks that hold only zeros",
-		Long: `Read a volume's data and give back the room of blocks of 4 KiB that hold only
-zeros. All or nothing: if the volume is written meanwhile, it stays as it is and
-the command says so; try again when it is idle.`,
+		Short: "Free the space of blocks that hold only zeros",
+		Long: `Read a volume and free the space of every 4 KiB block that holds only zeros. The
+operation is atomic: if the volume is written meanwhile, nothing changes and the
+command fails. Retry when the volume is idle.`,
 		Example: "  atoll volume sparsify disk1",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name := volumeName(args[0])
-			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				p := a.NewProgress(name, 0)
-				freed, err := sparsify(ctx, &image{c: c, name: name, conns: t.conns}, p.Reach)
+				freed, err := Sparsify(ctx, &Image{C: c, Name: name, Conns: t.Conns}, p.Reach)
 				p.Done()
 				if errors.Is(err, atoll.ErrConflict) {
-					err = api.WithHint(err, "the volume was written meanwhile; try again when it is idle")
+					err = api.WithHint(err, "the volume was written meanwhile; retry when it is idle")
 				}
 				if err != nil {
-					return a.didYouMean(ctx, c, name, err)
+					return a.DidYouMean(ctx, c, name, err)
 				}
-				if a.output != "table" {
-					return a.plain(map[string]int64{"freedBytes": freed})
+				if a.Output != "table" {
+					return a.Plain(map[string]int64{"freedBytes": freed})
 				}
-				fmt.Fprintf(a.Out, "%s: %s given back\n", name, a.size(freed))
+				fmt.Fprintf(a.Out, "%s: %s freed\n", name, a.Size(freed))
 				return nil
 			})
 		},
@@ -298,16 +300,16 @@ the command says so; try again when it is idle.`,
 // sparsifyPiece is how much is read at once.
 const sparsifyPiece = 1 << 20
 
-// sparsify makes holes of zeros in a private successor of the head, which then
+// Sparsify makes holes of zeros in a private successor of the head, which then
 // takes its place.
-func sparsify(ctx context.Context, m *image, progress func(done, total int64)) (freed int64, err error) {
-	stage, err := target{m}.Begin(ctx, "", true)
+func Sparsify(ctx context.Context, m *Image, progress func(done, total int64)) (freed int64, err error) {
+	stage, err := Target{m}.Begin(ctx, "", true)
 	if err != nil {
 		return 0, err
 	}
 	s, ok := stage.(*diffStage)
 	if !ok {
-		return 0, errors.Join(fmt.Errorf("sparsify %s: %w", m.name, atoll.ErrUnsupported), stage.Abort(ctx))
+		return 0, errors.Join(fmt.Errorf("sparsify %s: %w", m.Name, atoll.ErrUnsupported), stage.Abort(ctx))
 	}
 	freed, err = punchZeros(ctx, s, progress)
 	if err == nil && freed > 0 {
@@ -336,7 +338,7 @@ func punchZeros(ctx context.Context, s *diffStage, progress func(done, total int
 			return freed, err
 		}
 		if n <= 0 {
-			return freed, fmt.Errorf("list holes at %d: no answer: %w", off, atoll.ErrInvalid)
+			return freed, fmt.Errorf("list holes at %d: no response: %w", off, atoll.ErrInvalid)
 		}
 		if data {
 			n = min(n, sparsifyPiece)

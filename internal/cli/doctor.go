@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -17,20 +18,25 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 func (a *App) doctorCommand() *cobra.Command {
 	var dir string
 	cmd := &cobra.Command{
 		Use:     "doctor",
-		Short:   "Check this machine and the server, and say what to mend",
+		Short:   "Diagnose this machine and the server, and suggest fixes",
 		GroupID: "look",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			findings := machineFindings(dir)
-			findings = append(findings, a.serverFindings(cmd.Context())...)
-			if a.output != "table" {
-				if err := a.json(&atollv1.DiagnoseResponse{Findings: findings}); err != nil {
+			server, answered := a.askServer(cmd.Context())
+			findings := hostFindings()
+			if cmd.Flags().Changed("data") || !answered { // a server measures its own disks
+				findings = machineFindings(dir)
+			}
+			findings = append(findings, server...)
+			if a.Output != "table" {
+				if err := a.JSON(&atollv1.DiagnoseResponse{Findings: findings}); err != nil {
 					return err
 				}
 			} else {
@@ -38,39 +44,50 @@ func (a *App) doctorCommand() *cobra.Command {
 			}
 			for _, f := range findings {
 				if f.Level == "fail" {
-					return fmt.Errorf("something needs mending, see above: %w", atoll.ErrUnavailable)
+					return fmt.Errorf("problems found, see above: %w", atoll.ErrUnavailable)
 				}
 			}
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&dir, "data", ".", "directory on the disk that is to hold data")
+	cmd.Flags().StringVar(&dir, "data", ".", "also test this directory as a future data directory")
 	return cmd
 }
 
 func (a *App) printFindings(findings []*atollv1.Finding) {
 	marks := map[string]string{"ok": "✓", "warn": "!", "fail": "✗"}
 	for _, f := range findings {
-		fmt.Fprintf(a.Out, "%s %s\n", marks[f.Level], f.What)
+		a.Wrapped(marks[f.Level]+" ", f.What)
 		if f.Fix != "" && f.Level != "ok" {
-			fmt.Fprintf(a.Out, "    → %s\n", f.Fix)
+			a.Wrapped("    → ", f.Fix)
 		}
 	}
 }
 
 // serverFindings asks the server for its own.
 func (a *App) serverFindings(ctx context.Context) []*atollv1.Finding {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	findings, _ := a.askServer(ctx)
+	return findings
+}
+
+// askServer returns the server's findings, or one that says why there are none, and whether
+// a server is there.
+func (a *App) askServer(ctx context.Context) (findings []*atollv1.Finding, there bool) {
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	c, err := a.dial()
+	c, err := a.Dial()
 	if err == nil {
 		defer c.Close()
 		var r *connect.Response[atollv1.DiagnoseResponse]
 		if r, err = c.Cluster.Diagnose(ctx, connect.NewRequest(&atollv1.DiagnoseRequest{})); err == nil {
-			return r.Msg.Findings
+			return r.Msg.Findings, true
 		}
 	}
-	return []*atollv1.Finding{{Level: "warn", What: "server: " + err.Error(), Fix: firstNonEmpty(api.Hint(err), `start it with "atoll server"`)}}
+	fix := `start it with "atoll server"`
+	if there = errors.Is(err, atoll.ErrTimeout) || errors.Is(err, atoll.ErrUnavailable); there {
+		fix = "it is running but not responding: check its log, and that a majority of the controllers is up"
+	}
+	return []*atollv1.Finding{{Level: "warn", What: "server: " + err.Error(), Fix: firstNonEmpty(api.Hint(err), fix)}}, there
 }
 
 func firstNonEmpty(s ...string) string {
@@ -82,17 +99,21 @@ func firstNonEmpty(s ...string) string {
 	return ""
 }
 
-// machineFindings looks at what the machine offers.
+// machineFindings looks at what the machine offers, and at the disk of a directory.
 func machineFindings(dir string) []*atollv1.Finding {
-	out := []*atollv1.Finding{fsyncFinding(dir), spaceFinding(dir), filesFinding(), clockFinding()}
-	return append(out, attachFinding())
+	return append([]*atollv1.Finding{fsyncFinding(dir), spaceFinding(dir)}, hostFindings()...)
+}
+
+// hostFindings looks at what the machine offers besides disks.
+func hostFindings() []*atollv1.Finding {
+	return []*atollv1.Finding{filesFinding(), clockFinding(), attachFinding()}
 }
 
 // fsyncFinding measures how long a durable 4 KiB write takes.
 func fsyncFinding(dir string) *atollv1.Finding {
 	f, err := os.CreateTemp(dir, ".atoll-doctor-*")
 	if err != nil {
-		return &atollv1.Finding{Level: "fail", What: fmt.Sprintf("data directory %s: %v", dir, err), Fix: "name a directory that you can write to with --data"}
+		return &atollv1.Finding{Level: "fail", What: fmt.Sprintf("data directory %s: %v", dir, err), Fix: "pass a writable directory with --data"}
 	}
 	defer os.Remove(f.Name())
 	defer f.Close()
@@ -125,9 +146,9 @@ func spaceFinding(dir string) *atollv1.Finding {
 		return &atollv1.Finding{Level: "warn", What: fmt.Sprintf("free space in %s: %v", dir, err)}
 	}
 	free := int64(st.Bavail) * st.Bsize
-	what := fmt.Sprintf("free space in %s: %s", dir, FormatSize(free))
+	what := fmt.Sprintf("free space in %s: %s", dir, client.FormatSize(free))
 	if free < 1<<30 {
-		return &atollv1.Finding{Level: "warn", What: what, Fix: "give it at least 1 GiB"}
+		return &atollv1.Finding{Level: "warn", What: what, Fix: "free at least 1 GiB"}
 	}
 	return &atollv1.Finding{Level: "ok", What: what}
 }
@@ -146,7 +167,7 @@ func filesFinding() *atollv1.Finding {
 
 func clockFinding() *atollv1.Finding {
 	if y := time.Now().Year(); y < 2026 {
-		return &atollv1.Finding{Level: "fail", What: fmt.Sprintf("the clock says the year %d", y), Fix: "set it: certificates and tokens depend on it"}
+		return &atollv1.Finding{Level: "fail", What: fmt.Sprintf("the system clock is set to the year %d", y), Fix: "correct the clock: certificates and tokens depend on it"}
 	}
 	return &atollv1.Finding{Level: "ok", What: "clock: " + time.Now().Format(time.DateTime)}
 }
@@ -163,7 +184,7 @@ func attachFinding() *atollv1.Finding {
 		ways = append(ways, "FUSE file + loop device")
 	}
 	if len(ways) == 0 {
-		return &atollv1.Finding{Level: "warn", What: "volume attach: neither the nbd module nor /dev/fuse with /dev/loop-control is here", Fix: "modprobe nbd (or fuse and loop); NBD clients work without"}
+		return &atollv1.Finding{Level: "warn", What: "volume attach: needs the nbd module, or /dev/fuse and /dev/loop-control", Fix: "modprobe nbd (or fuse and loop); user-space NBD clients need neither"}
 	}
 	what := "volume attach: " + strings.Join(ways, ", ")
 	if os.Getuid() != 0 {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // eventsCommand is "atoll events".
@@ -21,14 +22,13 @@ func (a *App) eventsCommand() *cobra.Command {
 	var since string
 	cmd := &cobra.Command{
 		Use:     "events",
-		Short:   "Tell what happened in the cluster, and who did what",
+		Short:   "Show the cluster's event and audit log",
 		GroupID: "look",
-		Long: `Tell what happened in the cluster, oldest first: servers and nodes that came
-and went, copies that were made anew, volumes that others took over,
-certificates and refused callers, and every command that changed something.
-The cluster remembers the last few thousand events.
+		Long: `Show the cluster's events, oldest first: servers and nodes going up and down,
+repairs, failovers, certificate changes, refused callers, and every command that
+changed something. The cluster keeps the last few thousand events.
 
-Kinds are node, server, move, medium, health, controller, security and call.`,
+The kinds are node, server, move, medium, health, controller, security and call.`,
 		Args: cobra.NoArgs,
 		Example: `  atoll events --since 1h
   atoll events -f --level warn
@@ -44,16 +44,16 @@ Kinds are node, server, move, medium, health, controller, security and call.`,
 					r.Limit = 0
 				}
 			}
-			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.events(ctx, c, r) })
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.events(ctx, c, r) })
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVarP(&r.Follow, "follow", "f", false, "go on with what happens from now on")
-	f.StringVar(&since, "since", "", "begin so long ago (30m, 2h, 7d) or at a time (2026-01-31, 2026-01-31T12:00:00Z)")
+	f.BoolVarP(&r.Follow, "follow", "f", false, "keep printing new events as they occur")
+	f.StringVar(&since, "since", "", "start this long ago (30m, 2h, 7d) or at a time (2026-01-31, 2026-01-31T12:00:00Z)")
 	f.StringSliceVar(&r.Kinds, "kind", nil, "only events of this kind; repeatable")
-	f.StringVar(&r.Object, "object", "", "only events about this: a volume's name, \"node 3\"")
-	f.StringVar(&r.MinLevel, "level", "", "only events from this level on: info, warn or error")
-	f.Int32VarP(&r.Limit, "limit", "n", 50, "at most so many of the newest; 0 for all")
+	f.StringVar(&r.Object, "object", "", "only events about this object, such as a volume name or \"node 3\"")
+	f.StringVar(&r.MinLevel, "level", "", "minimum level: info, warn or error")
+	f.Int32VarP(&r.Limit, "limit", "n", 50, "show at most this many of the newest events; 0 for all")
 	return cmd
 }
 
@@ -69,11 +69,11 @@ func (a *App) events(ctx context.Context, c *api.Client, r *atollv1.ListEventsRe
 		switch {
 		case e.Id == "": // the stream has begun
 			continue
-		case a.output == "json" && !r.Follow:
+		case a.Output == "json" && !r.Follow:
 			all = append(all, e)
 			continue
-		case a.output != "table":
-			err = jsonLines(a, []*atollv1.Event{e})
+		case a.Output != "table":
+			err = client.JSONLines(&a.App, []*atollv1.Event{e})
 		default:
 			_, err = fmt.Fprintln(a.Out, eventLine(e))
 		}
@@ -87,7 +87,7 @@ func (a *App) events(ctx context.Context, c *api.Client, r *atollv1.ListEventsRe
 	if err := in.Err(); err != nil {
 		return err
 	}
-	if a.output == "json" && !r.Follow {
+	if a.Output == "json" && !r.Follow {
 		return a.jsonList(all)
 	}
 	return nil
@@ -130,18 +130,18 @@ func parseSince(s string, now time.Time) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, usagef("since %q: want how long ago, as in 30m, 2h or 7d, or a time, as in 2026-01-31 or 2026-01-31T12:00:00Z", s)
+	return time.Time{}, client.Usagef("since %q: want a duration such as 30m, 2h or 7d, or a time such as 2026-01-31 or 2026-01-31T12:00:00Z", s)
 }
 
 // jsonList prints events as one document.
 func (a *App) jsonList(all []*atollv1.Event) error {
 	list := make([]json.RawMessage, len(all))
 	for i, e := range all {
-		b, err := plainJSON(e)
+		b, err := client.PlainJSON(e)
 		if err != nil {
 			return err
 		}
 		list[i] = b
 	}
-	return a.plain(map[string][]json.RawMessage{"events": list})
+	return a.Plain(map[string][]json.RawMessage{"events": list})
 }

@@ -14,30 +14,31 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/rbdstream"
 	"github.com/atollstore/atoll/internal/transfer"
 )
 
-// fileFlags are those of commands that make a file.
-type fileFlags struct {
-	path             string
+// FileFlags are those of commands that make a file.
+type FileFlags struct {
+	Path             string
 	resume, checksum bool
 }
 
-func (f *fileFlags) add(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.path, "path", "", "the file, instead of FILE")
-	cmd.Flags().BoolVar(&f.resume, "resume", false, "keep the file of an export that fails, and go on with it next time (versions only)")
+func (f *FileFlags) add(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.Path, "path", "", "file path, instead of FILE")
+	cmd.Flags().BoolVar(&f.resume, "resume", false, "keep the file if the export fails, and resume from it next time (versions only)")
 	cmd.Flags().BoolVar(&f.checksum, "checksum", false, "write checksums to FILE.crc32c, for \"volume verify\"")
 }
 
 // args reads the arguments before FILE, and FILE.
-func (f *fileFlags) args(n int, want string) cobra.PositionalArgs {
+func (f *FileFlags) args(n int, want string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
-		if f.path == "" && len(args) == n+1 {
-			f.path, args = args[n], args[:n]
+		if f.Path == "" && len(args) == n+1 {
+			f.Path, args = args[n], args[:n]
 		}
-		if f.path == "" || len(args) != n {
-			return usagef("want %s; got %s", want, count(len(args), "argument"))
+		if f.Path == "" || len(args) != n {
+			return client.Usagef("want %s; got %s", want, count(len(args), "argument"))
 		}
 		return nil
 	}
@@ -45,26 +46,26 @@ func (f *fileFlags) args(n int, want string) cobra.PositionalArgs {
 
 // noDirectory adds a hint to an error that comes from a file whose directory is
 // not there.
-func (f *fileFlags) noDirectory(err error) error {
-	if !errors.Is(err, atoll.ErrNotExist) || f.path == "-" {
+func (f *FileFlags) noDirectory(err error) error {
+	if !errors.Is(err, atoll.ErrNotExist) || f.Path == "-" {
 		return err
 	}
-	dir := filepath.Dir(f.path)
+	dir := filepath.Dir(f.Path)
 	if _, serr := os.Stat(dir); !os.IsNotExist(serr) {
 		return err
 	}
-	return api.WithHint(err, "make the directory first: mkdir -p "+shellQuote(dir))
+	return api.WithHint(err, "create the directory first: mkdir -p "+shellQuote(dir))
 }
 
-// write lets fn write the file, or standard output for "-".
-func (a *App) write(f fileFlags, fn func(w io.Writer) error) error {
-	if f.path == "-" {
+// Write lets fn write the file, or standard output for "-".
+func (a *App) Write(f FileFlags, fn func(w io.Writer) error) error {
+	if f.Path == "-" {
 		// A reader that goes away is an error to be told, not the end: there is
 		// something to clean up.
 		signal.Ignore(syscall.SIGPIPE)
 		return fn(a.Out)
 	}
-	file, err := transfer.CreateFile(f.path, transfer.FileOptions{Resume: f.resume, Checksum: f.checksum})
+	file, err := transfer.CreateFile(f.Path, transfer.FileOptions{Resume: f.resume, Checksum: f.checksum})
 	if err != nil {
 		return err
 	}
@@ -72,17 +73,17 @@ func (a *App) write(f fileFlags, fn func(w io.Writer) error) error {
 }
 
 func (a *App) volumeExport() *cobra.Command {
-	var t transferFlags
-	var f fileFlags
+	var t TransferFlags
+	var f FileFlags
 	var snap snapFlag
 	var format int
 	cmd := &cobra.Command{
 		Use:   "export NAME[@VERSION] FILE",
-		Short: "Write a volume to a disk image; - writes standard output",
-		Long: `Write a volume to a new raw disk image, or with --export-format 2 to an image
-with all its versions, which rbd can import too. The file is sparse, must not
-exist, and is on stable storage when export returns. What is exported is one
-consistent state, also while the volume is in use.`,
+		Short: "Export a volume to a disk image; - writes standard output",
+		Long: `Export a volume to a raw disk image or, with --export-format 2, to an image with
+all its versions, which rbd can also import. The file must not exist; it is
+sparse, and on stable storage when export returns. The export is a consistent
+point-in-time image, even while the volume is in use.`,
 		Example: "  atoll volume export disk1 disk1.img\n  atoll volume export disk1@monday - | zstd > monday.img.zst\n  atoll volume export disk1 disk1.rbd --export-format 2",
 		Args:    f.args(1, "a name and an image file (or -)"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -91,22 +92,22 @@ consistent state, also while the volume is in use.`,
 			case err != nil:
 				return err
 			case format != 1 && format != 2:
-				return usagef("--export-format %d: want 1 (raw) or 2 (with versions)", format)
-			case format == 2 && s.version != "":
-				return usagef("--export-format 2 exports all versions; name the volume alone: %s", s.name)
+				return client.Usagef("--export-format %d: want 1 (raw) or 2 (with versions)", format)
+			case format == 2 && s.Version != "":
+				return client.Usagef("--export-format 2 exports all versions; name the volume without one: %s", s.Name)
 			}
 			var res transfer.Result
-			err = a.work(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-				p := a.NewProgress(s.name, 0)
-				m := &image{c: c, name: s.name, conns: t.conns}
-				res, err = a.export(ctx, m, s, format, f, transfer.ExportOptions{Concurrency: t.concurrency, Progress: p.Reach, Checksum: f.checksum && format == 2})
+			err = a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
+				p := a.NewProgress(s.Name, 0)
+				m := &Image{C: c, Name: s.Name, Conns: t.Conns}
+				res, err = a.Export(ctx, m, s, format, f, transfer.ExportOptions{Concurrency: t.Concurrency, Progress: p.Reach, Checksum: f.checksum && format == 2})
 				p.Done()
-				return a.didYouMean(ctx, c, s.String(), f.noDirectory(err))
+				return a.DidYouMean(ctx, c, s.String(), f.noDirectory(err))
 			})
-			if err != nil || f.path == "-" {
+			if err != nil || f.Path == "-" {
 				return err
 			}
-			return a.exported(s, f.path, res)
+			return a.exported(s, f.Path, res)
 		},
 	}
 	t.add(cmd)
@@ -116,20 +117,20 @@ consistent state, also while the volume is in use.`,
 	return cmd
 }
 
-// export writes a volume in one of rbd's formats.
-func (a *App) export(ctx context.Context, m *image, s spec, format int, f fileFlags, o transfer.ExportOptions) (res transfer.Result, err error) {
+// Export writes a volume in one of rbd's formats.
+func (a *App) Export(ctx context.Context, m *Image, s Spec, format int, f FileFlags, o transfer.ExportOptions) (res transfer.Result, err error) {
 	if format == 2 {
-		err = a.write(f, func(w io.Writer) (err error) {
+		err = a.Write(f, func(w io.Writer) (err error) {
 			res, err = transfer.ExportImage(ctx, m, w, o)
 			return err
 		})
 		return res, err
 	}
-	st, err := m.Open(ctx, stateName(s.version))
+	st, err := m.Open(ctx, stateName(s.Version))
 	if err != nil {
 		return res, err
 	}
-	err = a.write(f, func(w io.Writer) (err error) {
+	err = a.Write(f, func(w io.Writer) (err error) {
 		res, err = transfer.ExportRaw(ctx, st, w, o)
 		return err
 	})
@@ -154,25 +155,26 @@ type exportResult struct {
 }
 
 // exported tells what an export wrote.
-func (a *App) exported(s spec, path string, res transfer.Result) error {
-	if a.output != "table" {
-		return a.plain(exportResult{s.String(), path, res.Bytes, res.Data, res.Versions})
+func (a *App) exported(s Spec, path string, res transfer.Result) error {
+	if a.Output != "table" {
+		return a.Plain(exportResult{s.String(), path, res.Bytes, res.Data, res.Versions})
 	}
-	fmt.Fprintf(a.Out, "%s: %s exported to %s, %s of data%s\n", s, a.size(res.Bytes), path, a.size(res.Data), withVersions(res.Versions))
+	fmt.Fprintf(a.Out, "%s: %s exported to %s, %s of data%s\n", s, a.Size(res.Bytes), path, a.Size(res.Data), withVersions(res.Versions))
 	return nil
 }
 
 func (a *App) volumeExportDiff() *cobra.Command {
-	var t transferFlags
-	var f fileFlags
+	var t TransferFlags
+	var f FileFlags
 	var snap snapFlag
 	var d transfer.Diff
 	cmd := &cobra.Command{
 		Use:   "export-diff NAME[@VERSION] FILE",
-		Short: "Write what changed between two versions, as rbd does",
-		Long: `Write what changed between --from-snap (or nothing) and a version or the present
-state, in rbd's format: rbd can import it, and "volume import-diff" what rbd
-exported. It takes time in proportion to the changes.`,
+		Short: "Export the changes between two versions, in rbd's format",
+		Long: `Export the changes between --from-snap (default: an empty volume) and a version
+or the current state. The format is that of "rbd export-diff", so diffs can be
+exchanged with Ceph in both directions. The time taken is proportional to the
+amount of change.`,
 		Example: "  atoll volume export-diff disk1@tue --from-snap mon tue.diff\n  atoll volume export-diff disk1@mon - | ssh there rbd import-diff - disk1",
 		Args:    f.args(1, "NAME[@VERSION] and a file (or -)"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -181,94 +183,94 @@ exported. It takes time in proportion to the changes.`,
 				return err
 			}
 			var res transfer.Result
-			err = a.work(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-				m := &image{c: c, name: s.name, conns: t.conns}
+			err = a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
+				m := &Image{C: c, Name: s.Name, Conns: t.Conns}
 				d := d
 				if d.From, err = m.streamNameOf(ctx, d.From); err == nil {
-					d.To, err = m.streamNameOf(ctx, stateName(s.version))
+					d.To, err = m.streamNameOf(ctx, stateName(s.Version))
 				}
 				if err != nil {
-					return a.didYouMean(ctx, c, s.String(), f.noDirectory(err))
+					return a.DidYouMean(ctx, c, s.String(), f.noDirectory(err))
 				}
-				p := a.NewProgress(s.name, 0)
-				err = a.write(f, func(w io.Writer) (err error) {
-					res, err = transfer.ExportDiff(ctx, m, d, w, transfer.ExportOptions{Concurrency: t.concurrency, Progress: p.Reach})
+				p := a.NewProgress(s.Name, 0)
+				err = a.Write(f, func(w io.Writer) (err error) {
+					res, err = transfer.ExportDiff(ctx, m, d, w, transfer.ExportOptions{Concurrency: t.Concurrency, Progress: p.Reach})
 					return err
 				})
 				p.Done()
-				return a.didYouMean(ctx, c, s.String(), f.noDirectory(err))
+				return a.DidYouMean(ctx, c, s.String(), f.noDirectory(err))
 			})
-			if err != nil || f.path == "-" {
+			if err != nil || f.Path == "-" {
 				return err
 			}
-			return a.exported(s, f.path, res)
+			return a.exported(s, f.Path, res)
 		},
 	}
 	t.add(cmd)
 	f.add(cmd)
 	snap.add(cmd)
-	cmd.Flags().StringVar(&d.From, "from-snap", "", "version that the diff begins at (default: an empty volume)")
+	cmd.Flags().StringVar(&d.From, "from-snap", "", "version that the diff starts from (default: an empty volume)")
 	alsoFrom(cmd)
-	cmd.Flags().BoolVar(&d.WholeObject, "whole-object", false, "write whole objects of 4 MiB of which anything changed")
+	cmd.Flags().BoolVar(&d.WholeObject, "whole-object", false, "export each changed 4 MiB object in full")
 	return cmd
 }
 
 // streamNameOf turns a version as users name it (last, a number…) into its name
 // in rbd's streams. "" stays "".
-func (m *image) streamNameOf(ctx context.Context, version string) (string, error) {
+func (m *Image) streamNameOf(ctx context.Context, version string) (string, error) {
 	if version == "" {
 		return "", nil
 	}
-	r, err := m.list(ctx)
+	r, err := m.List(ctx)
 	if err != nil {
 		return "", err
 	}
-	if v := findSnap(r, version); v != nil {
-		return snapName(v), nil
+	if v := FindSnap(r, version); v != nil {
+		return SnapName(v), nil
 	}
 	return version, nil // whoever looks for it says that it is not there
 }
 
 func (a *App) volumeImportDiff() *cobra.Command {
-	var t transferFlags
+	var t TransferFlags
 	var path, name string
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "import-diff FILE NAME",
 		Short: "Apply a diff to a volume; - reads standard input",
-		Long: `Apply a diff, as "export-diff" of this program or of rbd writes it, to a volume.
-All of it or nothing: a diff that is damaged or ends too soon changes nothing.
-The volume must be as it was in the version that the diff begins at.`,
+		Long: `Apply a diff from Atoll's or rbd's "export-diff" to a volume. The import is
+atomic: a damaged or truncated diff changes nothing. The volume must be
+unchanged since the version that the diff starts from.`,
 		Example: "  atoll volume import-diff tue.diff disk1",
 		Args:    fileAndName(&path, &name, false, "a file (or -) and a name"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			src, closeSrc, err := a.openSource(cmd.Context(), path)
+			src, closeSrc, err := a.OpenSource(cmd.Context(), path)
 			if err != nil {
 				return err
 			}
 			defer closeSrc()
 			name := volumeName(name)
-			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				p := a.NewProgress(src.name, max(src.size, 0))
-				m := &image{c: c, name: name, conns: t.conns}
-				res, err := transfer.ImportDiff(ctx, target{m}, src.Reader, transfer.ImportOptions{
-					Concurrency: t.concurrency, Progress: p.Reach, InputSize: max(src.size, 0), Force: force})
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+				p := a.NewProgress(src.name, max(src.Size, 0))
+				m := &Image{C: c, Name: name, Conns: t.Conns}
+				res, err := transfer.ImportDiff(ctx, Target{m}, src.Reader, transfer.ImportOptions{
+					Concurrency: t.Concurrency, Progress: p.Reach, InputSize: max(src.Size, 0), Force: force})
 				p.Done()
 				if err != nil {
-					return a.didYouMean(ctx, c, name, err)
+					return a.DidYouMean(ctx, c, name, err)
 				}
-				v, err := m.volume(ctx)
+				v, err := m.Volume(ctx)
 				if err != nil {
 					return err
 				}
-				return a.show(v, func() { fmt.Fprintf(a.Out, "%s: %s of data%s\n", name, a.size(res.Data), becomes(name, res.To)) })
+				return a.Show(v, func() { fmt.Fprintf(a.Out, "%s: %s of data%s\n", name, a.Size(res.Data), becomes(name, res.To)) })
 			})
 		},
 	}
 	t.add(cmd)
-	cmd.Flags().BoolVar(&force, "force", false, "apply it also if the volume was changed since the version it begins at")
-	cmd.Flags().StringVar(&path, "path", "", "the file, instead of FILE")
-	cmd.Flags().StringVar(&name, "image", "", "the name, instead of NAME")
+	cmd.Flags().BoolVar(&force, "force", false, "apply the diff even if the volume changed since the start version")
+	cmd.Flags().StringVar(&path, "path", "", "file path, instead of FILE")
+	cmd.Flags().StringVar(&name, "image", "", "volume name, instead of NAME")
 	return cmd
 }
 
@@ -276,20 +278,20 @@ func becomes(name, version string) string {
 	if version == "" {
 		return ""
 	}
-	return ", now " + name + "@" + keptName(version)
+	return ", now " + name + "@" + KeptName(version)
 }
 
 func (a *App) volumeMergeDiff() *cobra.Command {
-	var f fileFlags
+	var f FileFlags
 	cmd := &cobra.Command{
 		Use:     "merge-diff FIRST SECOND FILE",
-		Short:   "Make one diff of two that follow each other",
+		Short:   "Merge two consecutive diffs into one",
 		Example: "  atoll volume merge-diff mon-tue.diff tue-wed.diff mon-wed.diff",
 		Args:    f.args(2, "two diffs (the first may be -) and a file for the result (or -)"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			err := a.mergeDiff(cmd.Context(), args[0], args[1], f)
-			if err == nil && f.path != "-" && a.output == "table" {
-				fmt.Fprintf(a.Out, "%s\n", f.path)
+			err := a.MergeDiff(cmd.Context(), args[0], args[1], f)
+			if err == nil && f.Path != "-" && a.Output == "table" {
+				fmt.Fprintf(a.Out, "%s\n", f.Path)
 			}
 			return err
 		},
@@ -298,39 +300,39 @@ func (a *App) volumeMergeDiff() *cobra.Command {
 	return cmd
 }
 
-// mergeDiff merges two files.
-func (a *App) mergeDiff(ctx context.Context, one, two string, f fileFlags) error {
-	first, closeFirst, err := a.openSource(ctx, one)
+// MergeDiff merges two files.
+func (a *App) MergeDiff(ctx context.Context, one, two string, f FileFlags) error {
+	first, closeFirst, err := a.OpenSource(ctx, one)
 	if err != nil {
 		return err
 	}
 	defer closeFirst()
-	second, closeSecond, err := a.openSource(ctx, two)
+	second, closeSecond, err := a.OpenSource(ctx, two)
 	if err != nil {
 		return err
 	}
 	defer closeSecond()
-	return a.write(f, func(w io.Writer) error { return rbdstream.Merge(w, first.Reader, second.Reader) })
+	return a.Write(f, func(w io.Writer) error { return rbdstream.Merge(w, first.Reader, second.Reader) })
 }
 
 func (a *App) volumeVerify() *cobra.Command {
-	var t transferFlags
+	var t TransferFlags
 	cmd := &cobra.Command{
 		Use:     "verify FILE",
-		Short:   "Compare an exported file with its checksums",
-		Long:    "Compare a file that was exported with --checksum with the checksums beside it.",
+		Short:   "Verify an exported file against its checksums",
+		Long:    "Verify a file that was exported with --checksum against FILE.crc32c.",
 		Example: "  atoll volume export disk1 disk1.img --checksum\n  atoll volume verify disk1.img",
 		Args:    exactArgs(1, "a file"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := transfer.VerifyFile(cmd.Context(), args[0], t.concurrency); err != nil {
+			if err := transfer.VerifyFile(cmd.Context(), args[0], t.Concurrency); err != nil {
 				return err
 			}
-			if a.output == "table" {
-				fmt.Fprintf(a.Out, "%s is as it was written\n", args[0])
+			if a.Output == "table" {
+				fmt.Fprintf(a.Out, "%s matches its checksums\n", args[0])
 			}
 			return nil
 		},
 	}
-	cmd.Flags().IntVar(&t.concurrency, "concurrency", 10, "reads in flight")
+	cmd.Flags().IntVar(&t.Concurrency, "concurrency", 10, "reads in flight")
 	return cmd
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/files"
 )
 
@@ -24,23 +25,23 @@ func (a *App) copyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cp FROM... TO",
 		Short: "Copy files to and from file systems",
-		Long: `Copy files and directories between this machine and file systems, or within
-these. A path in a file system is NAME[@VERSION]:/PATH; "-" is standard input or
-output. Times, permissions and symbolic links are kept. To and from this machine
-hard links become files of their own, and sockets, pipes and devices are left out.
+		Long: `Copy files and directories between this machine and Atoll file systems, or
+between file systems. A path in a file system is NAME[@VERSION]:/PATH; "-" is
+standard input or output. Times, permissions and symbolic links are preserved.
+In copies to or from this machine, hard links become separate files, and
+sockets, pipes and devices are skipped.
 
-A file goes into TO if that is a directory. A directory becomes TO, or goes into
-it if TO ends in a slash; so the same command, given again after it was cut short,
-goes on where it stopped: files that are there with the same size and time are left
-out, and of large ones only what is missing is sent. Every piece is verified by its
-checksum on arrival.`,
+A file is copied into TO if that is a directory. A directory is copied as TO, or
+into TO if that ends in a slash. Repeat an interrupted command to resume it:
+files with the same size and time are skipped, and only the missing part of a
+large file is sent. Every chunk is verified by checksum on arrival.`,
 		Example: `  atoll cp ~/pics photos:/2024
   atoll cp 'photos@monday:/2024/*.jpg' .
   tar c src | atoll cp - backups:/src.tar`,
 		GroupID: "use",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) < 2 {
-				return usagef("want what to copy and where to, such as: atoll cp notes.txt photos:/")
+				return client.Usagef("want a source and a destination, such as: atoll cp notes.txt photos:/")
 			}
 			return nil
 		},
@@ -50,11 +51,11 @@ checksum on arrival.`,
 		ValidArgsFunction: a.completeArgs,
 	}
 	f := cmd.Flags()
-	f.IntVar(&o.Workers, "concurrency", 8, "requests under way at once")
-	f.BoolVar(&o.All, "all", false, "copy also what is there with the same size and time")
+	f.IntVar(&o.Workers, "concurrency", 8, "number of concurrent requests")
+	f.BoolVar(&o.All, "all", false, "also copy files that exist with the same size and time")
 	f.BoolVar(&o.Verify, "verify", false, "read everything back and compare checksums")
-	f.BoolVarP(&o.Owners, "archive", "a", false, "keep users and groups, too")
-	f.BoolVarP(&recursive, "recursive", "r", true, "directories are always copied whole")
+	f.BoolVarP(&o.Owners, "archive", "a", false, "preserve owners and groups")
+	f.BoolVarP(&recursive, "recursive", "r", true, "no effect: directories are always copied recursively")
 	_ = f.MarkHidden("recursive") // fails only for a flag that is not there
 	return cmd
 }
@@ -69,19 +70,19 @@ type copied struct {
 
 func (a *App) copyFiles(cmd *cobra.Command, from []string, to string, o files.CopyOptions) error {
 	if to == "-" && o.Verify {
-		return usagef("standard output cannot be read back; without --verify each piece is still verified as it comes")
+		return client.Usagef("standard output cannot be read back; without --verify each chunk is still verified on arrival")
 	}
 	dst, remote := parseFileSpec(to)
-	return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
+	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
 		p := a.NewProgress("cp", 0)
 		defer p.Done()
-		o.Begin = func(_ string, size int64) { p.total.Add(size) }
+		o.Begin = func(_ string, size int64) { p.Total.Add(size) }
 		o.Add = p.Add
 		var warning sync.Mutex
 		o.Skip = func(name string) {
 			warning.Lock()
 			defer warning.Unlock()
-			fmt.Fprintf(a.Err, "%s is neither a file, a directory nor a link: left out\n", name)
+			fmt.Fprintf(a.Err, "%s is not a file, directory or link: skipped\n", name)
 		}
 		job := copyJob{a: a, c: c, o: o, many: len(from) > 1}
 		for _, src := range from {
@@ -94,7 +95,7 @@ func (a *App) copyFiles(cmd *cobra.Command, from []string, to string, o files.Co
 			case remote:
 				err = job.upload(ctx, src, dst)
 			default:
-				err = usagef("neither %q nor %q is in a file system; want NAME:/PATH for one of them", src, to)
+				err = client.Usagef("neither %q nor %q is in a file system; want NAME:/PATH for one of them", src, to)
 			}
 			if err != nil {
 				return err
@@ -103,12 +104,12 @@ func (a *App) copyFiles(cmd *cobra.Command, from []string, to string, o files.Co
 		if to == "-" {
 			return nil
 		}
-		if a.output != "table" {
-			return a.plain(job.sum)
+		if a.Output != "table" {
+			return a.Plain(job.sum)
 		}
-		text := fmt.Sprintf("%s, %s", count(int(job.sum.Files), "file"), a.size(job.sum.Bytes))
+		text := fmt.Sprintf("%s, %s", count(int(job.sum.Files), "file"), a.Size(job.sum.Bytes))
 		if job.sum.Same > 0 {
-			text += fmt.Sprintf("; %d were there already", job.sum.Same)
+			text += fmt.Sprintf("; %d already up to date", job.sum.Same)
 		}
 		fmt.Fprintln(a.Out, text)
 		return nil
@@ -156,7 +157,7 @@ func (j *copyJob) upload(ctx context.Context, from string, to fileSpec) error {
 	}
 	if from == "-" {
 		if to.into {
-			return usagef("want a name for what comes from standard input, such as %sname", to.String())
+			return client.Usagef("want a file name for standard input, such as %sname", to.String())
 		}
 		r, err := files.UploadFrom(ctx, j.a.In, t, to.path, j.o)
 		j.add(r)
@@ -165,7 +166,7 @@ func (j *copyJob) upload(ctx context.Context, from string, to fileSpec) error {
 	list := []string{from}
 	if _, err := os.Lstat(from); err != nil && files.HasGlob(from) {
 		if list, err = filepath.Glob(from); err != nil || len(list) == 0 {
-			return fmt.Errorf("%s fits nothing: %w", from, atoll.ErrNotExist)
+			return fmt.Errorf("%s matches nothing: %w", from, atoll.ErrNotExist)
 		}
 		j.many = j.many || len(list) > 1
 	}
@@ -225,7 +226,7 @@ func (j *copyJob) download(ctx context.Context, from fileSpec, to string) error 
 		}
 		at, st := to, os.FileInfo(nil)
 		if st, err = os.Stat(to); err == nil && !st.IsDir() && j.many {
-			return fmt.Errorf("%s is no directory, and there is more than one file: %w", to, atoll.ErrInvalid)
+			return fmt.Errorf("%s is not a directory, and there is more than one source: %w", to, atoll.ErrInvalid)
 		}
 		inside := err == nil && st.IsDir() && e.Type != files.TypeDir
 		if inside || j.many || strings.HasSuffix(to, "/") || to == "." {

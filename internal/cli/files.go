@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/files"
 )
 
@@ -45,7 +46,7 @@ func parseFileSpec(arg string) (s fileSpec, ok bool) {
 func wantFile(arg string) (fileSpec, error) {
 	s, ok := parseFileSpec(arg)
 	if !ok {
-		return s, usagef("%q: want a path in a file system, NAME[@VERSION]:/PATH, such as photos:/2024", arg)
+		return s, client.Usagef("%q: want a path in a file system, NAME[@VERSION]:/PATH, such as photos:/2024", arg)
 	}
 	return s, nil
 }
@@ -76,7 +77,7 @@ func (a *App) withFiles(cmd *cobra.Command) *cobra.Command {
 			c.Use, c.Short = "ls [NAME:/PATH]", "List file systems, or a directory in one"
 			c.Example = "  atoll fs ls\n  atoll fs ls photos:/2024\n  atoll fs ls photos@monday:/ -r"
 			var deep bool
-			c.Flags().BoolVarP(&deep, "recursive", "r", false, "also what is in directories below")
+			c.Flags().BoolVarP(&deep, "recursive", "r", false, "list subdirectories recursively")
 			forPaths(c, func(cmd *cobra.Command, args []fileSpec) error { return a.listFiles(cmd, args, deep) })
 		}
 		a.withPaths(kindFS, c)
@@ -91,11 +92,11 @@ func (a *App) withPaths(k kind, c *cobra.Command) {
 		c.Use, c.Short = "rm NAME|NAME:/PATH...", "Remove "+k.plural+" (to the trash), or files in them"
 		c.Example += fmt.Sprintf("\n  %s rm photos:/old.jpg\n  %[1]s rm -r photos:/2019", k.command())
 		var deep bool
-		c.Flags().BoolVarP(&deep, "recursive", "r", false, "of files: also directories with what is in them")
+		c.Flags().BoolVarP(&deep, "recursive", "r", false, "for paths: remove directories and their contents")
 		forPaths(c, func(cmd *cobra.Command, args []fileSpec) error { return a.removeFiles(cmd, args, deep) })
 	case "restore":
-		c.Use, c.Short = "restore NAME@VERSION[:/PATH]", "Take a "+k.name+", or files in it, back to a version"
-		c.Long += "\n\nWith a path only that comes back: a file in the place of what it is now; of a\ndirectory everything that the version has, and what is new stays."
+		c.Use, c.Short = "restore NAME@VERSION[:/PATH]", "Restore a "+k.name+", or files in it, to a version"
+		c.Long += "\n\nWith a path, only that path is restored. A file replaces the current one. A\ndirectory gets back every entry that the version has; newer entries are kept."
 		c.Example += fmt.Sprintf("\n  %s restore photos@monday:/2024/a.jpg", k.command())
 		forPaths(c, a.restoreFiles)
 	}
@@ -117,7 +118,7 @@ func forPaths(c *cobra.Command, run func(*cobra.Command, []fileSpec) error) {
 		case n == 0:
 			return check(cmd, args)
 		case n < len(args):
-			return usagef("want file systems or paths in them, not both")
+			return client.Usagef("want file systems or paths in them, not both")
 		}
 		return nil
 	}
@@ -131,7 +132,7 @@ func forPaths(c *cobra.Command, run func(*cobra.Command, []fileSpec) error) {
 
 // each calls fn for every path that the specs mean, patterns expanded.
 func (a *App) eachFile(cmd *cobra.Command, specs []fileSpec, fn func(ctx context.Context, t *files.Tree, s fileSpec) error) error {
-	return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 		for _, s := range specs {
 			t := files.At(c.Do, s.name)
 			found, err := t.Glob(ctx, s.path)
@@ -152,14 +153,14 @@ func (a *App) eachFile(cmd *cobra.Command, specs []fileSpec, fn func(ctx context
 func (a *App) listFiles(cmd *cobra.Command, specs []fileSpec, deep bool) error {
 	rows, list := [][]string{}, []files.Entry{}
 	add := func(e files.Entry) error {
-		if a.output == "jsonl" {
-			return a.plain(e)
+		if a.Output == "jsonl" {
+			return a.Plain(e)
 		}
-		if a.output == "json" {
+		if a.Output == "json" {
 			list = append(list, e)
 			return nil
 		}
-		name, size := e.Path, a.size(e.Size)
+		name, size := e.Path, a.Size(e.Size)
 		switch e.Type {
 		case files.TypeDir:
 			name, size = name+"/", "-"
@@ -194,13 +195,13 @@ func (a *App) listFiles(cmd *cobra.Command, specs []fileSpec, deep bool) error {
 	switch {
 	case err != nil:
 		return err
-	case a.output == "json":
-		return a.plain(list)
-	case a.output == "table" && len(rows) > 0:
+	case a.Output == "json":
+		return a.Plain(list)
+	case a.Output == "table" && len(rows) > 0:
 		slices.SortFunc(rows, func(x, y []string) int { return strings.Compare(x[len(x)-1], y[len(y)-1]) })
-		a.table([]string{"MODE", "OWNER", ">SIZE", "CHANGED", "NAME"}, rows)
+		a.Table([]string{"MODE", "OWNER", ">SIZE", "CHANGED", "NAME"}, rows)
 	case len(rows) == 0:
-		a.hint("nothing is there")
+		a.Hint("no such file or directory")
 	}
 	return nil
 }
@@ -210,7 +211,7 @@ func (a *App) removeFiles(cmd *cobra.Command, specs []fileSpec, deep bool) error
 		err := t.Remove(ctx, s.path, deep)
 		if err != nil && !deep {
 			if e, serr := t.Stat(ctx, s.path); serr == nil && e.Type == files.TypeDir {
-				return api.WithHint(err, "-r removes directories with what is in them")
+				return api.WithHint(err, "-r removes directories and their contents")
 			}
 		}
 		return err
@@ -221,12 +222,12 @@ func (a *App) restoreFiles(cmd *cobra.Command, specs []fileSpec) error {
 	return a.eachFile(cmd, specs, func(ctx context.Context, t *files.Tree, s fileSpec) error {
 		medium, version := s.parts()
 		if version == "" {
-			return usagef("%s names no version; want NAME@VERSION:/PATH", s)
+			return client.Usagef("%s names no version; want NAME@VERSION:/PATH", s)
 		}
 		if err := t.CopyTo(ctx, s.path, files.At(t.Do(), medium), s.path); err != nil {
 			return err
 		}
-		fmt.Fprintf(a.Out, "%s:/%s is as it was in %s\n", medium, s.path, version)
+		fmt.Fprintf(a.Out, "restored %s:/%s from %s\n", medium, s.path, version)
 		return nil
 	})
 }
@@ -245,7 +246,7 @@ func (a *App) fileCat() *cobra.Command {
 			return a.eachFile(cmd, specs, func(ctx context.Context, t *files.Tree, s fileSpec) error {
 				e, err := t.Stat(ctx, s.path)
 				if err == nil && e.Type == files.TypeDir {
-					err = usagef("%s is a directory", s)
+					err = client.Usagef("%s is a directory", s)
 				}
 				if err != nil {
 					return err
@@ -276,7 +277,7 @@ func (a *App) fileMkdir() *cobra.Command {
 	var parents bool
 	cmd := &cobra.Command{
 		Use:     "mkdir NAME:/PATH...",
-		Short:   "Make directories in a file system",
+		Short:   "Create directories in a file system",
 		Example: "  atoll fs mkdir photos:/2024\n  atoll fs mkdir -P photos:/2024/05/06",
 		Args:    someArgs("a path, such as photos:/2024"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -294,14 +295,14 @@ func (a *App) fileMkdir() *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&parents, "parents", "P", false, "also directories above, and no error if it is there")
+	cmd.Flags().BoolVarP(&parents, "parents", "P", false, "create parent directories; no error if the directory exists")
 	return cmd
 }
 
 func (a *App) fileUsage() *cobra.Command {
 	return &cobra.Command{
 		Use:     "du NAME[@VERSION]:/PATH...",
-		Short:   "Tell what files and directories take",
+		Short:   "Show the space used by files and directories",
 		Example: "  atoll fs du photos:/\n  atoll fs du 'photos:/*'",
 		Args:    someArgs("a path, such as photos:/"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -322,14 +323,14 @@ func (a *App) fileUsage() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if a.output != "table" {
-				return a.plain(all)
+			if a.Output != "table" {
+				return a.Plain(all)
 			}
 			rows := [][]string{}
 			for _, l := range all {
-				rows = append(rows, []string{a.size(l.Size), a.size(l.Bytes), fmt.Sprint(l.Files), fmt.Sprint(l.Dirs), l.Path})
+				rows = append(rows, []string{a.Size(l.Size), a.Size(l.Bytes), fmt.Sprint(l.Files), fmt.Sprint(l.Dirs), l.Path})
 			}
-			a.table([]string{">SIZE", ">TAKES", ">FILES", ">DIRS", "PATH"}, rows)
+			a.Table([]string{">SIZE", ">TAKES", ">FILES", ">DIRS", "PATH"}, rows)
 			return nil
 		},
 	}
@@ -341,10 +342,10 @@ func (a *App) fileQuota() *cobra.Command {
 	var none bool
 	cmd := &cobra.Command{
 		Use:   "quota NAME:/PATH...",
-		Short: "Show or set how much directories or users may have",
-		Long: `Show how much may be below a directory, or what a user may own in the whole file
-system, and how much there is. With --size, --files or --none it is set. Who writes more
-gets the error EDQUOT; what is there already stays.`,
+		Short: "Show or set the quota of a directory or user",
+		Long: `Show the quota and usage of a directory tree, or of a user across the file
+system. Set the quota with --size or --files, or remove it with --none. Writes
+beyond the quota fail with EDQUOT; existing data is kept.`,
 		Example: "  atoll fs quota 'photos:/*'\n  atoll fs quota photos:/2024 --size 10G --files 100000\n  atoll fs quota photos:/ --user 1000 --size 50G",
 		Args:    someArgs("a path, such as photos:/2024"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -354,13 +355,13 @@ gets the error EDQUOT; what is there already stays.`,
 			}
 			q := files.Quota{Files: count}
 			if size != "" {
-				if q.Bytes, err = parseSize(size); err != nil {
+				if q.Bytes, err = client.ParseSize(size); err != nil {
 					return err
 				}
 			}
 			set := q != files.Quota{}
 			if set && none || count < 0 {
-				return usagef("want --size or --files with more than 0, or --none")
+				return client.Usagef("want --size or --files greater than 0, or --none")
 			}
 			return a.showQuotas(cmd, specs, user, func(ctx context.Context, t *files.Tree, p string) error {
 				if !set && !none {
@@ -370,10 +371,10 @@ gets the error EDQUOT; what is there already stays.`,
 			})
 		},
 	}
-	cmd.Flags().StringVar(&size, "size", "", "most that the data may take, such as 10G")
-	cmd.Flags().Int64Var(&count, "files", 0, "most files and directories")
-	cmd.Flags().StringVar(&user, "user", "", "number of a user, in place of the directory")
-	cmd.Flags().BoolVar(&none, "none", false, "take the quota away")
+	cmd.Flags().StringVar(&size, "size", "", "limit on data, such as 10G")
+	cmd.Flags().Int64Var(&count, "files", 0, "limit on the number of files and directories")
+	cmd.Flags().StringVar(&user, "user", "", "numeric user ID to use instead of the directory")
+	cmd.Flags().BoolVar(&none, "none", false, "remove the quota")
 	return cmd
 }
 
@@ -395,7 +396,7 @@ func (a *App) showQuotas(cmd *cobra.Command, specs []fileSpec, user string, firs
 		}
 		l, size, count := line{Path: s.String(), User: user, Quota: q}, "-", "-"
 		if q.Bytes > 0 {
-			size = a.size(q.Bytes)
+			size = a.Size(q.Bytes)
 		}
 		if q.Files > 0 {
 			count = fmt.Sprint(q.Files)
@@ -405,16 +406,16 @@ func (a *App) showQuotas(cmd *cobra.Command, specs []fileSpec, user string, firs
 			l.Path, name = "", s.name+", user "+user
 		}
 		all = append(all, l)
-		rows = append(rows, []string{a.size(q.Used.Bytes), size, fmt.Sprint(q.Used.Files + q.Used.Dirs), count, name})
+		rows = append(rows, []string{a.Size(q.Used.Bytes), size, fmt.Sprint(q.Used.Files + q.Used.Dirs), count, name})
 		return nil
 	})
 	switch {
 	case err != nil:
 		return err
-	case a.output != "table":
-		return a.plain(all)
+	case a.Output != "table":
+		return a.Plain(all)
 	}
-	a.table([]string{">TAKES", ">QUOTA", ">FILES", ">QUOTA", "OF"}, rows)
+	a.Table([]string{">TAKES", ">QUOTA", ">FILES", ">QUOTA", "OF"}, rows)
 	return nil
 }
 
@@ -436,17 +437,17 @@ func (a *App) fileDiff() *cobra.Command {
 			}
 			name, version := s.parts()
 			if version == "" {
-				return usagef("%s names no version; want NAME@VERSION", args[0])
+				return client.Usagef("%s names no version; want NAME@VERSION", args[0])
 			}
 			if to != "" {
 				name += "@" + to
 			}
-			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				return a.printChanges(ctx, files.At(c.Do, name), s.path, version)
 			})
 		},
 	}
-	cmd.Flags().StringVar(&to, "to", "", "the later version (default: the present state)")
+	cmd.Flags().StringVar(&to, "to", "", "the later version (default: the current state)")
 	return cmd
 }
 
@@ -457,11 +458,11 @@ func (a *App) printChanges(ctx context.Context, t *files.Tree, p, version string
 			return err
 		}
 		c.Path = path.Join(p, c.Path)
-		switch a.output {
+		switch a.Output {
 		case "json":
 			list = append(list, c)
 		case "jsonl":
-			if err := a.plain(c); err != nil {
+			if err := a.Plain(c); err != nil {
 				return err
 			}
 		default:
@@ -471,8 +472,8 @@ func (a *App) printChanges(ctx context.Context, t *files.Tree, p, version string
 			fmt.Fprintf(a.Out, "%s %s\n", marks[c.What], c.Path)
 		}
 	}
-	if a.output == "json" {
-		return a.plain(list)
+	if a.Output == "json" {
+		return a.Plain(list)
 	}
 	return nil
 }

@@ -19,15 +19,15 @@ func (a *App) fileStats() *cobra.Command {
 	var rounds int
 	cmd := &cobra.Command{
 		Use:   "stats NAME",
-		Short: "Watch what programs do to the files of a file system",
-		Long: `Watch what programs do to the files of a file system, on all mounts and over HTTP: how
-often a second, and how long it takes. Ctrl-C ends it. What the kernel answers from its
-caches does not count.`,
+		Short: "Show live operation rates and latencies of a file system",
+		Long: `Show the rate and latency of each operation on a file system, across all mounts
+and HTTP, until Ctrl-C. Operations that the kernel serves from its caches are
+not counted.`,
 		Example: "  atoll fs stats photos\n  atoll fs stats photos -n 1 -o json",
 		Args:    exactArgs(1, "a file system's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name := strings.TrimPrefix(args[0], "fs/")
-			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				return a.watch(ctx, c, every, rounds, func(before, now *atollv1.GetLoadResponse) error {
 					p := fileRates(name, before, now)
 					if p == nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/files"
 )
 
@@ -15,10 +16,11 @@ func (a *App) fileTrash() *cobra.Command {
 	var back string
 	cmd := &cobra.Command{
 		Use:   "trash NAME",
-		Short: "Keep removed files for some days, or put them back",
-		Long: `Tell or set for how many days a file system keeps the files that are removed or replaced.
-They are in its directory .trash, in one for each hour (UTC), until then or until they are
-removed there. --put-back moves all of an hour to where it was.`,
+		Short: "Set how long deleted files are kept, or recover them",
+		Long: `Show or set how many days a file system keeps files that were deleted or
+replaced. They stay in its .trash directory, in one subdirectory per hour (UTC),
+until they expire or are deleted there. --put-back moves all files of one hour
+back to their original paths.`,
 		Example: "  atoll fs trash photos --days 7\n  atoll fs ls photos:/.trash\n  atoll fs trash photos --put-back 2026-12-24-18",
 		Args:    exactArgs(1, "a file system's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -27,9 +29,9 @@ removed there. --put-back moves all of an hour to where it was.`,
 				return err
 			}
 			if set := cmd.Flags().Changed("days"); set && back != "" || days < 0 {
-				return usagef("want --days with 0 or more, or --put-back with an hour")
+				return client.Usagef("want --days with 0 or more, or --put-back with an hour")
 			}
-			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				t := files.At(c.Do, s.name)
 				var now files.Trash
 				switch {
@@ -47,19 +49,19 @@ removed there. --put-back moves all of an hour to where it was.`,
 			})
 		},
 	}
-	cmd.Flags().IntVar(&days, "days", 0, "how long to keep removed files; 0: not at all")
-	cmd.Flags().StringVar(&back, "put-back", "", "hour, as a directory in .trash is called")
+	cmd.Flags().IntVar(&days, "days", 0, "days to keep deleted files; 0 disables the trash")
+	cmd.Flags().StringVar(&back, "put-back", "", "recover the files of this hour, named as in .trash")
 	return cmd
 }
 
 func (a *App) printTrash(name string, t files.Trash, back bool) error {
 	switch {
-	case a.output != "table":
-		return a.plain(t)
+	case a.Output != "table":
+		return a.Plain(t)
 	case back:
 		fmt.Fprintf(a.Out, "%s put back\n", plural(t.Back, "file or directory", "files and directories"))
 		if t.Left > 0 {
-			a.hint("%d stay in .trash: their place is taken or gone", t.Left)
+			a.Hint("%d remain in .trash: the original path exists or its directory is gone", t.Left)
 		}
 	case t.Days == 0:
 		fmt.Fprintf(a.Out, "%s keeps no removed files\n", name)

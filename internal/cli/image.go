@@ -24,47 +24,47 @@ import (
 // Properties of volumes and versions that keep what rbd's images have and
 // volumes do not.
 const (
-	propSize        = "rbd.size" // exact bytes; volumes are multiples of 4 KiB. Versions get their volume's
+	PropSize        = "rbd.size" // exact bytes; volumes are multiples of 4 KiB. Versions get their volume's
 	propOrder       = "rbd.order"
-	propFeatures    = "rbd.features"
+	PropFeatures    = "rbd.features"
 	propStripeUnit  = "rbd.stripe_unit"
 	propStripeCount = "rbd.stripe_count"
-	propMeta        = "rbd.meta." // and a key of image-meta
+	PropMeta        = "rbd.meta." // and a key of image-meta
 )
 
-// exactSize returns the exact size of an image: as kept in its properties, as
+// ExactSize returns the exact size of an image: as kept in its properties, as
 // long as that agrees with the size of the volume.
-func exactSize(props map[string]string, size int64) int64 {
-	if n, err := strconv.ParseInt(props[propSize], 10, 64); err == nil && n >= 0 && roundUp(n) == size {
+func ExactSize(props map[string]string, size int64) int64 {
+	if n, err := strconv.ParseInt(props[PropSize], 10, 64); err == nil && n >= 0 && RoundUp(n) == size {
 		return n
 	}
 	return size
 }
 
-// keepSize notes the exact size of a volume's head.
-func keepSize(ctx context.Context, c *api.Client, name string, props map[string]string, exact int64) error {
+// KeepSize notes the exact size of a volume's head.
+func KeepSize(ctx context.Context, c *api.Client, name string, props map[string]string, exact int64) error {
 	value := ""
-	if roundUp(exact) != exact {
+	if RoundUp(exact) != exact {
 		value = strconv.FormatInt(exact, 10)
 	}
-	if props[propSize] == value {
+	if props[PropSize] == value {
 		return nil
 	}
-	_, err := c.Names.SetProperties(ctx, connect.NewRequest(&atollv1.SetPropertiesRequest{Path: name, Properties: map[string]string{propSize: value}}))
+	_, err := c.Names.SetProperties(ctx, connect.NewRequest(&atollv1.SetPropertiesRequest{Path: name, Properties: map[string]string{PropSize: value}}))
 	return err
 }
 
 // rbd lets snapshots have names that here mean a number or a role. Such names
 // are kept with a tilde before them.
-func keptName(rbd string) string {
+func KeptName(rbd string) string {
 	if needsTilde(strings.TrimLeft(rbd, "~")) {
 		return "~" + rbd
 	}
 	return rbd
 }
 
-// streamName is the inverse of keptName.
-func streamName(kept string) string {
+// StreamName is the inverse of keptName.
+func StreamName(kept string) string {
 	if bare := strings.TrimLeft(kept, "~"); bare != kept && needsTilde(bare) {
 		return kept[1:]
 	}
@@ -76,22 +76,22 @@ func needsTilde(name string) bool {
 	return digits || name == versionCur || name == versionLast || name == versionRelease
 }
 
-// findSnap looks a version up by the name that it has in rbd's streams, or as
+// FindSnap looks a version up by the name that it has in rbd's streams, or as
 // users name versions.
-func findSnap(r *atollv1.ListVersionsResponse, name string) *atollv1.Version {
+func FindSnap(r *atollv1.ListVersionsResponse, name string) *atollv1.Version {
 	for _, v := range r.Versions {
-		if v.Name != "" && v.Name == keptName(name) {
+		if v.Name != "" && v.Name == KeptName(name) {
 			return v
 		}
 	}
 	return findVersion(r, name)
 }
 
-// snapName is a version's name in rbd's streams.
-func snapName(v *atollv1.Version) string { return streamName(versionName(v)) }
+// SnapName is a version's name in rbd's streams.
+func SnapName(v *atollv1.Version) string { return StreamName(versionName(v)) }
 
-// header makes the header of an image stream of a volume's properties.
-func header(props map[string]string) rbdstream.Header {
+// Header makes the header of an image stream of a volume's properties.
+func Header(props map[string]string) rbdstream.Header {
 	h := rbdstream.DefaultHeader()
 	number := func(key string, to *uint64) {
 		if n, err := strconv.ParseUint(props[key], 10, 64); err == nil {
@@ -99,12 +99,12 @@ func header(props map[string]string) rbdstream.Header {
 		}
 	}
 	number(propOrder, &h.Order)
-	number(propFeatures, &h.Features)
+	number(PropFeatures, &h.Features)
 	h.StripeUnit = uint64(h.ObjectSize())
 	number(propStripeUnit, &h.StripeUnit)
 	number(propStripeCount, &h.StripeCount)
 	for k, v := range props {
-		if key, ok := strings.CutPrefix(k, propMeta); ok {
+		if key, ok := strings.CutPrefix(k, PropMeta); ok {
 			h.Meta = append(h.Meta, rbdstream.Meta{Key: key, Value: v})
 		}
 	}
@@ -122,7 +122,7 @@ func headerProperties(h rbdstream.Header) map[string]string {
 		key        string
 		value, def uint64
 	}{
-		{rbdstream.HasOrder, propOrder, h.Order, d.Order}, {rbdstream.HasFeatures, propFeatures, h.Features, d.Features},
+		{rbdstream.HasOrder, propOrder, h.Order, d.Order}, {rbdstream.HasFeatures, PropFeatures, h.Features, d.Features},
 		{rbdstream.HasStripeUnit, propStripeUnit, h.StripeUnit, d.StripeUnit}, {rbdstream.HasStripeCount, propStripeCount, h.StripeCount, d.StripeCount},
 	} {
 		if h.Has&f.has != 0 && f.value != f.def {
@@ -130,32 +130,32 @@ func headerProperties(h rbdstream.Header) map[string]string {
 		}
 	}
 	for _, m := range h.Meta {
-		props[propMeta+m.Key] = m.Value
+		props[PropMeta+m.Key] = m.Value
 	}
 	return props
 }
 
-// image is a volume on a server as an image with its history.
-type image struct {
-	c     *api.Client
-	name  string
-	conns int // NBD connections for each state
+// Image is a volume on a server as an image with its history.
+type Image struct {
+	C     *api.Client
+	Name  string
+	Conns int // NBD connections for each state
 }
 
-var _ transfer.Image = (*image)(nil)
+var _ transfer.Image = (*Image)(nil)
 
-// volume asks the server about the image.
-func (m *image) volume(ctx context.Context) (*atollv1.Volume, error) {
-	r, err := m.c.Volumes.GetVolume(ctx, connect.NewRequest(&atollv1.GetVolumeRequest{Name: m.name}))
+// Volume asks the server about the image.
+func (m *Image) Volume(ctx context.Context) (*atollv1.Volume, error) {
+	r, err := m.C.Volumes.GetVolume(ctx, connect.NewRequest(&atollv1.GetVolumeRequest{Name: m.Name}))
 	if err != nil {
 		return nil, err
 	}
 	return r.Msg, nil
 }
 
-// list asks the server for the versions.
-func (m *image) list(ctx context.Context) (*atollv1.ListVersionsResponse, error) {
-	r, err := m.c.Versions.ListVersions(ctx, connect.NewRequest(&atollv1.ListVersionsRequest{Name: m.name}))
+// List asks the server for the versions.
+func (m *Image) List(ctx context.Context) (*atollv1.ListVersionsResponse, error) {
+	r, err := m.C.Versions.ListVersions(ctx, connect.NewRequest(&atollv1.ListVersionsRequest{Name: m.Name}))
 	if err != nil {
 		return nil, err
 	}
@@ -164,51 +164,51 @@ func (m *image) list(ctx context.Context) (*atollv1.ListVersionsResponse, error)
 }
 
 // Header implements transfer.Image.
-func (m *image) Header(ctx context.Context) (rbdstream.Header, error) {
-	v, err := m.volume(ctx)
+func (m *Image) Header(ctx context.Context) (rbdstream.Header, error) {
+	v, err := m.Volume(ctx)
 	if err != nil {
 		return rbdstream.Header{}, err
 	}
-	return header(v.Properties), nil
+	return Header(v.Properties), nil
 }
 
 // Versions implements transfer.Image. Versions without a name go by their number.
-func (m *image) Versions(ctx context.Context) ([]transfer.Version, error) {
-	r, err := m.list(ctx)
+func (m *Image) Versions(ctx context.Context) ([]transfer.Version, error) {
+	r, err := m.List(ctx)
 	if err != nil {
 		return nil, err
 	}
 	out := make([]transfer.Version, 0, len(r.Versions))
 	for _, v := range r.Versions {
-		out = append(out, transfer.Version{Name: snapName(v), Size: exactSize(v.Properties, v.SizeBytes), Protected: v.Protected})
+		out = append(out, transfer.Version{Name: SnapName(v), Size: ExactSize(v.Properties, v.SizeBytes), Protected: v.Protected})
 	}
 	return out, nil
 }
 
 // Open implements transfer.Image. For the head it makes a version, which goes
 // away when the state is closed.
-func (m *image) Open(ctx context.Context, version string) (transfer.State, error) {
-	vol, err := m.volume(ctx)
+func (m *Image) Open(ctx context.Context, version string) (transfer.State, error) {
+	vol, err := m.Volume(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s := &state{c: m.c, name: m.name}
+	s := &state{c: m.C, name: m.Name}
 	if version == "" {
 		if s.v, err = m.freeze(ctx); err != nil {
 			return nil, err
 		}
 		s.temporary = true
 	} else {
-		r, err := m.list(ctx)
+		r, err := m.List(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if s.v = findSnap(r, version); s.v == nil {
-			return nil, fmt.Errorf("version %q of volume %q: %w", version, m.name, atoll.ErrNotExist)
+		if s.v = FindSnap(r, version); s.v == nil {
+			return nil, fmt.Errorf("version %q of volume %q: %w", version, m.Name, atoll.ErrNotExist)
 		}
 		s.id = fmt.Sprintf("%s@%d", vol.Id, s.v.Number)
 	}
-	if s.disk, err = openExport(ctx, m.c, vol.Urls, numbered(m.name, s.v), m.conns); err == nil {
+	if s.disk, err = openExport(ctx, m.C, vol.Urls, Numbered(m.Name, s.v), m.Conns); err == nil {
 		err = s.measure(ctx)
 	}
 	if err != nil {
@@ -222,8 +222,8 @@ func (m *image) Open(ctx context.Context, version string) (transfer.State, error
 const leftover = 24 * time.Hour
 
 // sweep deletes what commands that were killed have left.
-func (m *image) sweep(ctx context.Context) error {
-	r, err := m.c.Versions.ListVersions(ctx, connect.NewRequest(&atollv1.ListVersionsRequest{Name: m.name, All: true}))
+func (m *Image) sweep(ctx context.Context) error {
+	r, err := m.C.Versions.ListVersions(ctx, connect.NewRequest(&atollv1.ListVersionsRequest{Name: m.Name, All: true}))
 	if err != nil {
 		return err
 	}
@@ -231,7 +231,7 @@ func (m *image) sweep(ctx context.Context) error {
 		if v.Properties[temporaryProperty] == "" || v.Deleting || time.Since(v.Time.AsTime()) < leftover {
 			continue
 		}
-		_, err := m.c.Versions.DeleteVersion(ctx, connect.NewRequest(&atollv1.DeleteVersionRequest{Name: numbered(m.name, v)}))
+		_, err := m.C.Versions.DeleteVersion(ctx, connect.NewRequest(&atollv1.DeleteVersionRequest{Name: Numbered(m.Name, v)}))
 		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 			return err
 		}
@@ -240,24 +240,24 @@ func (m *image) sweep(ctx context.Context) error {
 }
 
 // freeze makes a version of the head for as long as it is read.
-func (m *image) freeze(ctx context.Context) (*atollv1.Version, error) {
+func (m *Image) freeze(ctx context.Context) (*atollv1.Version, error) {
 	if err := m.sweep(ctx); err != nil {
 		return nil, err
 	}
-	r, err := m.c.Versions.CreateVersion(ctx, connect.NewRequest(&atollv1.CreateVersionRequest{
-		Media: []string{m.name}, Memo: "for a command that reads it", Properties: map[string]string{temporaryProperty: "1"}}))
+	r, err := m.C.Versions.CreateVersion(ctx, connect.NewRequest(&atollv1.CreateVersionRequest{
+		Media: []string{m.Name}, Memo: "for a command that reads it", Properties: map[string]string{temporaryProperty: "1"}}))
 	if err != nil {
 		return nil, err
 	}
 	if len(r.Msg.Versions) != 1 {
-		return nil, fmt.Errorf("make a version of %s: the server made %d: %w", m.name, len(r.Msg.Versions), atoll.ErrInvalid)
+		return nil, fmt.Errorf("create a version of %s: the server created %d: %w", m.Name, len(r.Msg.Versions), atoll.ErrInvalid)
 	}
 	return r.Msg.Versions[0], nil
 }
 
 // headOnly shows one state of an image as if it had no history.
 type headOnly struct {
-	*image
+	*Image
 	version string // "" = the head
 }
 
@@ -269,7 +269,7 @@ func (h headOnly) Open(ctx context.Context, version string) (transfer.State, err
 	if version == "" {
 		version = h.version
 	}
-	return h.image.Open(ctx, version)
+	return h.Image.Open(ctx, version)
 }
 
 // state is one version of an image, read over NBD.
@@ -289,7 +289,7 @@ var _ transfer.State = (*state)(nil)
 // behind it.
 func (s *state) measure(ctx context.Context) error {
 	s.size = s.disk.Size()
-	exact := exactSize(s.v.Properties, s.size)
+	exact := ExactSize(s.v.Properties, s.size)
 	tail := make([]byte, s.size-exact)
 	if len(tail) == 0 {
 		return nil
@@ -329,12 +329,12 @@ func (s *state) Holes(ctx context.Context, off, n int64, fn func(n int64, hole b
 
 // Changes implements transfer.State.
 func (s *state) Changes(ctx context.Context, since string, off, n int64, fn func(n int64, changed bool) bool) error {
-	m := image{c: s.c, name: s.name}
-	r, err := m.list(ctx)
+	m := Image{C: s.c, Name: s.name}
+	r, err := m.List(ctx)
 	if err != nil {
 		return err
 	}
-	from := findSnap(r, since)
+	from := FindSnap(r, since)
 	if from == nil {
 		return fmt.Errorf("version %q of volume %q: %w", since, s.name, atoll.ErrNotExist)
 	}
@@ -347,8 +347,8 @@ func (s *state) Changes(ctx context.Context, since string, off, n int64, fn func
 	}
 	// The changes are asked for in whole blocks.
 	first, last := off&^(atoll.BlockSize-1), min((end+atoll.BlockSize-1)&^(atoll.BlockSize-1), s.v.SizeBytes)
-	err = diff(ctx, s.c, &atollv1.DiffRequest{
-		Name: numbered(s.name, s.v), From: strconv.FormatUint(from.Number, 10), Offset: first, Length: last - first,
+	err = Diff(ctx, s.c, &atollv1.DiffRequest{
+		Name: Numbered(s.name, s.v), From: strconv.FormatUint(from.Number, 10), Offset: first, Length: last - first,
 	}, func(e *atollv1.Extent) bool {
 		if e.Zero && e.Offset >= from.SizeBytes {
 			return true
@@ -376,12 +376,12 @@ func (s *state) Close() error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), cleanTime)
 	defer cancel()
-	_, derr := s.c.Versions.DeleteVersion(ctx, connect.NewRequest(&atollv1.DeleteVersionRequest{Name: numbered(s.name, s.v)}))
+	_, derr := s.c.Versions.DeleteVersion(ctx, connect.NewRequest(&atollv1.DeleteVersionRequest{Name: Numbered(s.name, s.v)}))
 	return errors.Join(err, derr)
 }
 
-// diff calls fn for what differs, until it returns false.
-func diff(ctx context.Context, c *api.Client, req *atollv1.DiffRequest, fn func(*atollv1.Extent) bool) error {
+// Diff calls fn for what differs, until it returns false.
+func Diff(ctx context.Context, c *api.Client, req *atollv1.DiffRequest, fn func(*atollv1.Extent) bool) error {
 	if req.Length < 0 {
 		return nil
 	}
@@ -422,7 +422,7 @@ func openExport(ctx context.Context, c *api.Client, urls []string, export string
 		}
 		v.Urls = append(v.Urls, p)
 	}
-	return openVolume(ctx, c, v, max(1, conns))
+	return OpenVolume(ctx, c, v, max(1, conns))
 }
 
 // exportURL is the address of another export beside the one that u names.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // kind is what is the same for file systems and databases: they are media like
@@ -40,7 +41,7 @@ func (a *App) dbCommand() *cobra.Command {
 			req.Properties = map[string]string{"keyspace": "split"}
 		}
 	})
-	create.Flags().BoolVar(&split, "split", false, "each type has keys of its own, as MiMei's clients expect; else one key has one type, as in Redis")
+	create.Flags().BoolVar(&split, "split", false, "give each data type its own keyspace, as MiMei's clients expect; by default a key has one type, as in Redis")
 	cmd := a.kindCommand(kindDB, create)
 	cmd.AddCommand(a.dbDiff())
 	return cmd
@@ -49,7 +50,7 @@ func (a *App) dbCommand() *cobra.Command {
 // kindCommand groups the commands for media of a kind. The more special ones come
 // first.
 func (a *App) kindCommand(k kind, special ...*cobra.Command) *cobra.Command {
-	cmd := &cobra.Command{Use: k.word, Short: "Make and use " + k.plural, GroupID: "use"}
+	cmd := &cobra.Command{Use: k.word, Short: "Manage " + k.plural, GroupID: "use"}
 	cmd.AddGroup(&cobra.Group{ID: "kind", Title: strings.ToUpper(k.plural[:1]) + k.plural[1:] + ":"}, &cobra.Group{ID: "versions", Title: "Versions:"})
 	add := func(group string, cmds ...*cobra.Command) {
 		for _, c := range cmds {
@@ -65,6 +66,13 @@ func (a *App) kindCommand(k kind, special ...*cobra.Command) *cobra.Command {
 	versions := []*cobra.Command{a.volumeBackup(), a.volumeVersions(), a.volumeRelease(), a.volumeRestore(), a.volumeClone(), a.volumeSchedule()}
 	for _, c := range append(common, versions...) {
 		k.reword(c)
+	}
+	for _, c := range versions {
+		for _, flag := range []string{"freeze", "force"} { // they are for block devices
+			if f := c.Flags().Lookup(flag); f != nil && (f.Usage == freezeUsage || f.Usage == forceUsage) {
+				f.Hidden = true
+			}
+		}
 	}
 	add("kind", common...)
 	add("versions", versions...)
@@ -94,7 +102,7 @@ func (k kind) command() string { return strings.TrimSpace("atoll " + k.word) }
 
 // reword lets the help of a command for volumes speak of the kind.
 func (k kind) reword(c *cobra.Command) {
-	r := strings.NewReplacer("atoll volume", k.command(), "volumes", k.plural, "Volumes", k.plural, "volume", k.name, "disk1", k.example)
+	r := strings.NewReplacer(flattenHelp, flattenHelp, "atoll volume", k.command(), "volumes", k.plural, "Volumes", k.plural, "volume", k.name, "disk1", k.example)
 	c.Short, c.Long, c.Example = r.Replace(c.Short), r.Replace(c.Long), r.Replace(c.Example)
 }
 
@@ -103,7 +111,7 @@ func (a *App) kindCreate(k kind, more func(*atollv1.CreateVolumeRequest)) *cobra
 	req := &atollv1.CreateVolumeRequest{Kind: k.word}
 	cmd := &cobra.Command{
 		Use:     "create NAME",
-		Short:   "Make a " + k.name,
+		Short:   "Create a " + k.name,
 		Example: fmt.Sprintf("  atoll %s create %s\n  atoll %[1]s create archive --redundancy ec=4+2", k.word, k.example),
 		Args:    exactArgs(1, "a name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -115,15 +123,15 @@ func (a *App) kindCreate(k kind, more func(*atollv1.CreateVolumeRequest)) *cobra
 				if err != nil {
 					return err
 				}
-				return a.show(r.Msg, func() {
+				return a.Show(r.Msg, func() {
 					fmt.Fprintf(a.Out, "%s: %s, %s%s\n", r.Msg.Name, k.name, redundancy(r.Msg), spaced(first(r.Msg.Urls)))
 				})
 			})
 		},
 	}
-	cmd.Flags().Int32Var(&req.Replicas, "replicas", 0, "copies, 1 to 5 (default: 3, or as many as there are nodes)")
-	cmd.Flags().StringVar(&req.Redundancy, "redundancy", "", "replicas=N or ec=K+M: sealed segments as K data and M parity shards, each on another node")
-	cmd.Flags().StringVar(&req.Description, "description", "", "a remark, shown in listings")
+	cmd.Flags().Int32Var(&req.Replicas, "replicas", 0, "number of replicas, 1 to 5 (default: 3, or the number of nodes if fewer)")
+	cmd.Flags().StringVar(&req.Redundancy, "redundancy", "", "replicas=N, or ec=K+M to erasure-code sealed segments into K data and M parity shards on separate nodes")
+	cmd.Flags().StringVar(&req.Description, "description", "", "description, shown in listings")
 	cmd.Flags().StringVar(&req.Owner, "owner", "", "owner (default: you)")
 	return cmd
 }
@@ -148,18 +156,18 @@ func (a *App) kindList(k kind) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return showList(a, &atollv1.ListVolumesResponse{Volumes: all}, all, func() {
+				return client.ShowList(&a.App, &atollv1.ListVolumesResponse{Volumes: all}, all, func() {
 					rows := make([][]string, 0, len(all))
 					for _, v := range all {
 						used, versions := "-", "-"
 						if v.Open {
-							used, versions = a.size(v.GetMappedBytes()), fmt.Sprint(v.GetVersions())
+							used, versions = a.Size(v.GetMappedBytes()), fmt.Sprint(v.GetVersions())
 						}
-						rows = append(rows, []string{v.Name, used, versions, redundancy(v), orDash(v.Owner), orDash(v.Server), ago(v.Created.AsTime())})
+						rows = append(rows, []string{v.Name, used, versions, redundancy(v), orDash(v.Owner), orDash(v.Server), client.Ago(v.Created.AsTime())})
 					}
-					a.table([]string{"NAME", ">USED", ">VERSIONS", "KEPT", "OWNER", "SERVER", ">AGE"}, rows)
+					a.Table([]string{"NAME", ">USED", ">VERSIONS", "KEPT", "OWNER", "SERVER", ">AGE"}, rows)
 					if len(rows) == 0 {
-						a.hint("no %s yet; make one with: atoll %s create %s", k.plural, k.word, k.example)
+						a.Hint("no %s yet; create one with: atoll %s create %s", k.plural, k.word, k.example)
 					}
 				})
 			})

@@ -6,71 +6,72 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/rbdstream"
 )
 
 // features are rbd's names of an image's features, by bit.
 var features = []string{"layering", "striping", "exclusive-lock", "object-map", "fast-diff", "deep-flatten", "journaling", "data-pool"}
 
-// featureStriping is set when an image's stripes are not its objects.
-const featureStriping = 1 << 1
+// FeatureStriping is set when an image's stripes are not its objects.
+const FeatureStriping = 1 << 1
 
-// layoutFlags are rbd's flags of how an image lies in objects. It is kept for
+// LayoutFlags are rbd's flags of how an image lies in objects. It is kept for
 // exports and has no meaning for how volumes are stored.
-type layoutFlags struct {
-	objectSize, stripeUnit string
-	order                  uint64
-	stripeCount            uint64
-	features               []string
+type LayoutFlags struct {
+	ObjectSize, StripeUnit string
+	Order                  uint64
+	StripeCount            uint64
+	Features               []string
 }
 
-func (l *layoutFlags) add(cmd *cobra.Command) {
+func (l *LayoutFlags) add(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&l.objectSize, "object-size", "", "size of rbd's objects, kept for exports, 4K to 32M")
-	f.Uint64Var(&l.order, "order", 0, "log2 of the object size, 12 to 25")
-	f.StringVar(&l.stripeUnit, "stripe-unit", "", "rbd's stripe unit, kept for exports")
-	f.Uint64Var(&l.stripeCount, "stripe-count", 0, "rbd's stripe count, kept for exports")
-	f.StringSliceVar(&l.features, "image-feature", nil, "rbd's features, kept for exports")
+	f.StringVar(&l.ObjectSize, "object-size", "", "rbd object size, 4K to 32M; only recorded for exports")
+	f.Uint64Var(&l.Order, "order", 0, "log2 of the object size, 12 to 25")
+	f.StringVar(&l.StripeUnit, "stripe-unit", "", "rbd stripe unit; only recorded for exports")
+	f.Uint64Var(&l.StripeCount, "stripe-count", 0, "rbd stripe count; only recorded for exports")
+	f.StringSliceVar(&l.Features, "image-feature", nil, "rbd features; only recorded for exports")
 	for _, name := range []string{"object-size", "order", "stripe-unit", "stripe-count", "image-feature"} {
 		_ = f.MarkHidden(name) // fails only for a flag that is not there
 	}
 }
 
-// override returns what changes a header as the flags say; nil without flags.
-func (l *layoutFlags) override() (func(*rbdstream.Header), error) {
-	if l.objectSize == "" && l.order == 0 && l.stripeUnit == "" && l.stripeCount == 0 && len(l.features) == 0 {
+// Override returns what changes a header as the flags say; nil without flags.
+func (l *LayoutFlags) Override() (func(*rbdstream.Header), error) {
+	if l.ObjectSize == "" && l.Order == 0 && l.StripeUnit == "" && l.StripeCount == 0 && len(l.Features) == 0 {
 		return nil, nil
 	}
-	order, unit := l.order, int64(0)
-	if l.objectSize != "" {
-		n, err := parseSize(l.objectSize)
+	order, unit := l.Order, int64(0)
+	if l.ObjectSize != "" {
+		n, err := client.ParseSize(l.ObjectSize)
 		if err != nil || n < 4096 || n > 32<<20 {
-			return nil, usagef("--object-size %s: want 4K to 32M", l.objectSize)
+			return nil, client.Usagef("--object-size %s: want 4K to 32M", l.ObjectSize)
 		}
 		order = uint64(bits.Len64(uint64(n - 1)))
 	}
 	if order != 0 && (order < 12 || order > 25) {
-		return nil, usagef("--order %d: want 12 to 25", order)
+		return nil, client.Usagef("--order %d: want 12 to 25", order)
 	}
-	if l.stripeUnit != "" {
-		n, err := parseSize(l.stripeUnit)
+	if l.StripeUnit != "" {
+		n, err := client.ParseSize(l.StripeUnit)
 		if err != nil || n <= 0 {
-			return nil, usagef("--stripe-unit %s: want a size", l.stripeUnit)
+			return nil, client.Usagef("--stripe-unit %s: want a size", l.StripeUnit)
 		}
 		unit = n
 	}
-	if (unit == 0) != (l.stripeCount == 0) {
-		return nil, usagef("--stripe-unit and --stripe-count go together")
+	if (unit == 0) != (l.StripeCount == 0) {
+		return nil, client.Usagef("--stripe-unit and --stripe-count must be given together")
 	}
-	mask, err := featureMask(l.features)
+	mask, err := FeatureMask(l.Features)
 	if err != nil {
 		return nil, err
 	}
-	count := l.stripeCount
+	count := l.StripeCount
 	check := rbdstream.DefaultHeader()
 	apply := func(h *rbdstream.Header) { setLayout(h, order, uint64(unit), count, mask) }
 	if apply(&check); unit > 0 && check.ObjectSize()%unit != 0 {
-		return nil, usagef("--stripe-unit %s does not divide the object size", l.stripeUnit)
+		return nil, client.Usagef("--stripe-unit %s does not divide the object size", l.StripeUnit)
 	}
 	return apply, nil
 }
@@ -81,7 +82,7 @@ func setLayout(h *rbdstream.Header, order, unit, count, mask uint64) {
 		h.Features = rbdstream.DefaultFeatures
 	}
 	if mask != 0 {
-		h.Features = mask | h.Features&featureStriping
+		h.Features = mask | h.Features&FeatureStriping
 	}
 	if order != 0 {
 		if h.StripeUnit == uint64(h.ObjectSize()) {
@@ -93,15 +94,15 @@ func setLayout(h *rbdstream.Header, order, unit, count, mask uint64) {
 	if unit != 0 {
 		h.StripeUnit, h.StripeCount = unit, count
 		h.Has |= rbdstream.HasStripeUnit | rbdstream.HasStripeCount
-		if h.Features |= featureStriping; unit == uint64(h.ObjectSize()) && count == 1 {
-			h.Features &^= featureStriping
+		if h.Features |= FeatureStriping; unit == uint64(h.ObjectSize()) && count == 1 {
+			h.Features &^= FeatureStriping
 		}
 	}
 	h.Has |= rbdstream.HasFeatures
 }
 
-// featureMask turns names of features, also in lists with commas, into bits.
-func featureMask(names []string) (mask uint64, err error) {
+// FeatureMask turns names of features, also in lists with commas, into bits.
+func FeatureMask(names []string) (mask uint64, err error) {
 	for _, list := range names {
 		for _, name := range strings.Split(list, ",") {
 			bit := -1
@@ -111,7 +112,7 @@ func featureMask(names []string) (mask uint64, err error) {
 				}
 			}
 			if bit < 0 {
-				return 0, usagef("unknown feature %q", name)
+				return 0, client.Usagef("unknown feature %q", name)
 			}
 			mask |= 1 << bit
 		}
@@ -119,8 +120,8 @@ func featureMask(names []string) (mask uint64, err error) {
 	return mask, nil
 }
 
-// featureNames is the inverse of featureMask.
-func featureNames(mask uint64) []string {
+// FeatureNames is the inverse of featureMask.
+func FeatureNames(mask uint64) []string {
 	out := []string{}
 	for i, f := range features {
 		if mask&(1<<i) != 0 {

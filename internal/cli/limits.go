@@ -14,13 +14,14 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
-// limitKinds are the limits that a volume can have.
-var limitKinds = []struct {
-	flag, text string
+// LimitKinds are the limits that a volume can have.
+var LimitKinds = []struct {
+	Flag, text string
 	bytes      bool
-	of         func(*atollv1.Limits) **atollv1.Limit
+	Of         func(*atollv1.Limits) **atollv1.Limit
 }{
 	{"iops", "operations", false, func(l *atollv1.Limits) **atollv1.Limit { return &l.Iops }},
 	{"read-iops", "reads", false, func(l *atollv1.Limits) **atollv1.Limit { return &l.ReadIops }},
@@ -31,27 +32,28 @@ var limitKinds = []struct {
 }
 
 func (a *App) volumeLimits() *cobra.Command {
-	texts := make([]string, len(limitKinds))
+	texts := make([]string, len(LimitKinds))
 	cmd := &cobra.Command{
 		Use:     "limits NAME",
 		Aliases: []string{"limit", "qos"},
-		Short:   "Show or change a volume's limits of speed",
-		Long: `Show or change a volume's limits of operations and bytes a second. They hold at
-once, for all clients together. A limit is RATE[:BURST[:SECONDS]]: a volume that
-was idle may do BURST a second, for at most SECONDS. "none" removes a limit.`,
+		Short:   "Show or change a volume's IOPS and bandwidth limits",
+		Long: `Show or change a volume's limits on operations and bytes per second. They take
+effect immediately and apply to all clients combined. A limit is
+RATE[:BURST[:SECONDS]]: after being idle, a volume may run at BURST per second
+for up to SECONDS. "none" removes a limit.`,
 		Example: "  atoll volume limits disk1 --iops 1000:5000:10 --write-bytes 50M\n  atoll volume limits disk1 --iops none",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			l, any := &atollv1.Limits{}, false
-			for i, k := range limitKinds {
-				if !cmd.Flags().Changed(k.flag) {
+			for i, k := range LimitKinds {
+				if !cmd.Flags().Changed(k.Flag) {
 					continue
 				}
 				limit, err := parseLimit(texts[i], k.bytes)
 				if err != nil {
-					return fmt.Errorf("--%s: %w", k.flag, err)
+					return fmt.Errorf("--%s: %w", k.Flag, err)
 				}
-				*k.of(l), any = limit, true
+				*k.Of(l), any = limit, true
 			}
 			if !any {
 				return a.showLimits(cmd, args[0])
@@ -59,33 +61,33 @@ was idle may do BURST a second, for at most SECONDS. "none" removes a limit.`,
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Names.SetLimits(ctx, connect.NewRequest(&atollv1.SetLimitsRequest{Name: volumeName(args[0]), Limits: l}))
 				if err != nil {
-					return a.didYouMean(ctx, c, args[0], err)
+					return a.DidYouMean(ctx, c, args[0], err)
 				}
-				return a.show(r.Msg, func() { a.printLimits(r.Msg) })
+				return a.Show(r.Msg, func() { a.printLimits(r.Msg) })
 			})
 		},
 	}
-	for i, k := range limitKinds {
-		cmd.Flags().StringVar(&texts[i], k.flag, "", k.text+" a second: RATE[:BURST[:SECONDS]] or none")
+	for i, k := range LimitKinds {
+		cmd.Flags().StringVar(&texts[i], k.Flag, "", k.text+" per second: RATE[:BURST[:SECONDS]] or none")
 	}
 	return cmd
 }
 
 func (a *App) showLimits(cmd *cobra.Command, name string) error {
-	v, err := a.volume(cmd, name, false)
+	v, err := a.Volume(cmd, name, false)
 	if err != nil {
 		return err
 	}
 	if v.Limits == nil {
 		v.Limits = &atollv1.Limits{}
 	}
-	return a.show(v.Limits, func() { a.printLimits(v.Limits) })
+	return a.Show(v.Limits, func() { a.printLimits(v.Limits) })
 }
 
 func (a *App) printLimits(l *atollv1.Limits) {
 	var rows [][]string
-	for _, k := range limitKinds {
-		limit := *k.of(l)
+	for _, k := range LimitKinds {
+		limit := *k.Of(l)
 		if limit == nil || limit.Rate == 0 {
 			continue
 		}
@@ -94,7 +96,7 @@ func (a *App) printLimits(l *atollv1.Limits) {
 			case n == 0:
 				return "-"
 			case k.bytes:
-				return a.size(n)
+				return a.Size(n)
 			}
 			return strconv.FormatInt(n, 10)
 		}
@@ -102,25 +104,25 @@ func (a *App) printLimits(l *atollv1.Limits) {
 		if limit.BurstSeconds > 0 {
 			seconds = strconv.FormatInt(limit.BurstSeconds, 10)
 		}
-		rows = append(rows, []string{k.flag, number(limit.Rate), number(limit.Burst), seconds})
+		rows = append(rows, []string{k.Flag, number(limit.Rate), number(limit.Burst), seconds})
 	}
 	if len(rows) == 0 {
-		a.hint("no limits")
+		a.Hint("no limits")
 		return
 	}
-	a.table([]string{"LIMIT", ">RATE", ">BURST", ">SECONDS"}, rows)
+	a.Table([]string{"LIMIT", ">RATE", ">BURST", ">SECONDS"}, rows)
 }
 
 // limitsLine is all limits in one line.
 func (a *App) limitsLine(l *atollv1.Limits) string {
 	var out []string
-	for _, k := range limitKinds {
-		if limit := *k.of(l); limit != nil && limit.Rate > 0 {
+	for _, k := range LimitKinds {
+		if limit := *k.Of(l); limit != nil && limit.Rate > 0 {
 			rate := strconv.FormatInt(limit.Rate, 10)
 			if k.bytes {
-				rate = a.size(limit.Rate)
+				rate = a.Size(limit.Rate)
 			}
-			out = append(out, k.flag+" "+rate+"/s")
+			out = append(out, k.Flag+" "+rate+"/s")
 		}
 	}
 	return strings.Join(out, ", ")
@@ -133,25 +135,25 @@ func parseLimit(text string, bytes bool) (*atollv1.Limit, error) {
 	}
 	parts := strings.Split(text, ":")
 	if len(parts) > 3 {
-		return nil, usagef("%q: want RATE[:BURST[:SECONDS]] or none", text)
+		return nil, client.Usagef("%q: want RATE[:BURST[:SECONDS]] or none", text)
 	}
 	l := &atollv1.Limit{}
 	for i, to := range []*int64{&l.Rate, &l.Burst, &l.BurstSeconds}[:len(parts)] {
 		var err error
 		if bytes && i < 2 {
-			*to, err = parseSize(parts[i])
+			*to, err = client.ParseSize(parts[i])
 		} else if *to, err = strconv.ParseInt(strings.TrimSuffix(parts[i], "s"), 10, 64); err != nil {
-			err = usagef("%q is not a number", parts[i])
+			err = client.Usagef("%q is not a number", parts[i])
 		}
 		if err != nil {
 			return nil, err
 		}
 		if *to < 0 || i < 2 && *to == 0 {
-			return nil, usagef("%q: want more than 0", parts[i])
+			return nil, client.Usagef("%q: want more than 0", parts[i])
 		}
 	}
 	if l.Burst != 0 && l.Burst < l.Rate {
-		return nil, usagef("%q: the burst is less than the rate", text)
+		return nil, client.Usagef("%q: the burst is less than the rate", text)
 	}
 	return l, nil
 }
@@ -159,20 +161,21 @@ func parseLimit(text string, bytes bool) (*atollv1.Limit, error) {
 func (a *App) volumeSchedule() *cobra.Command {
 	return &cobra.Command{
 		Use:   "schedule NAME [SCHEDULE]",
-		Short: "Let versions be made and thinned out by the clock",
-		Long: `Show or change the schedule by which versions of a volume are made and deleted:
-"hourly=24,daily=7" makes one every hour and one every day, and keeps 24 and 7
-of them. There are hourly, daily, weekly, monthly, yearly, and others such as
-every=15m:8. "none" ends the schedule; versions that were made stay.`,
+		Short: "Show or set a schedule for automatic versions",
+		Long: `Show or change the schedule on which versions of a volume are created and
+deleted. "hourly=24,daily=7" creates one every hour and one every day, and keeps
+24 and 7 of them. The periods are hourly, daily, weekly, monthly, yearly, or an
+interval such as every=15m:8. "none" removes the schedule and keeps the existing
+versions.`,
 		Example: "  atoll volume schedule disk1 hourly=24,daily=7\n  atoll volume schedule disk1 none",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				name, r := volumeName(args[0]), &atollv1.SetScheduleResponse{}
 				if len(args) == 1 {
-					v, err := (&image{c: c, name: name}).volume(ctx)
+					v, err := (&Image{C: c, Name: name}).Volume(ctx)
 					if err != nil {
-						return a.didYouMean(ctx, c, name, err)
+						return a.DidYouMean(ctx, c, name, err)
 					}
 					r.Schedule = v.Schedule
 				} else {
@@ -182,11 +185,11 @@ every=15m:8. "none" ends the schedule; versions that were made stay.`,
 					}
 					resp, err := c.Versions.SetSchedule(ctx, connect.NewRequest(&atollv1.SetScheduleRequest{Name: name, Schedule: text}))
 					if err != nil {
-						return a.didYouMean(ctx, c, name, err)
+						return a.DidYouMean(ctx, c, name, err)
 					}
 					r = resp.Msg
 				}
-				return a.show(r, func() {
+				return a.Show(r, func() {
 					if r.Schedule == "" {
 						r.Schedule = "none"
 					}
@@ -199,7 +202,7 @@ every=15m:8. "none" ends the schedule; versions that were made stay.`,
 
 // volumeMeta is "atoll volume meta", rbd's image-meta.
 func (a *App) volumeMeta() *cobra.Command {
-	cmd := &cobra.Command{Use: "meta", Aliases: []string{"image-meta"}, Short: "Keep words beside a volume, as rbd's image-meta"}
+	cmd := &cobra.Command{Use: "meta", Aliases: []string{"image-meta"}, Short: "Manage a volume's key-value metadata, like rbd image-meta"}
 	cmd.AddCommand(a.metaList(), a.metaGet(), a.metaSet(), a.metaRemove())
 	for _, c := range cmd.Commands() {
 		c.ValidArgsFunction = a.completeArgs
@@ -214,24 +217,24 @@ func (a *App) metaList() *cobra.Command {
 		Short:   "List keys and values",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			v, err := a.volume(cmd, args[0], false)
+			v, err := a.Volume(cmd, args[0], false)
 			if err != nil {
 				return err
 			}
-			h := header(v.Properties)
-			if a.output != "table" {
+			h := Header(v.Properties)
+			if a.Output != "table" {
 				all := make(map[string]string, len(h.Meta))
 				for _, m := range h.Meta {
 					all[m.Key] = m.Value
 				}
-				return a.plain(all)
+				return a.Plain(all)
 			}
 			rows := make([][]string, 0, len(h.Meta))
 			for _, m := range h.Meta {
 				rows = append(rows, []string{m.Key, m.Value})
 			}
 			if len(rows) > 0 {
-				a.table([]string{"KEY", "VALUE"}, rows)
+				a.Table([]string{"KEY", "VALUE"}, rows)
 			}
 			return nil
 		},
@@ -244,16 +247,16 @@ func (a *App) metaGet() *cobra.Command {
 		Short: "Print a value",
 		Args:  exactArgs(2, "a volume's name and a key"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			v, err := a.volume(cmd, args[0], false)
+			v, err := a.Volume(cmd, args[0], false)
 			if err != nil {
 				return err
 			}
-			value, ok := v.Properties[propMeta+args[1]]
+			value, ok := v.Properties[PropMeta+args[1]]
 			if !ok {
 				return fmt.Errorf("key %q of volume %q: %w", args[1], v.Name, atoll.ErrNotExist)
 			}
-			if a.output != "table" {
-				return a.plain(value)
+			if a.Output != "table" {
+				return a.Plain(value)
 			}
 			fmt.Fprintln(a.Out, value)
 			return nil
@@ -269,9 +272,9 @@ func (a *App) metaSet() *cobra.Command {
 		Args:    exactArgs(3, "a volume's name, a key and a value"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if args[2] == "" {
-				return usagef("an empty value is no value; use: atoll volume meta rm")
+				return client.Usagef("the value is empty; to remove a key, use: atoll volume meta rm")
 			}
-			return a.setProperty(cmd, args[0], propMeta+args[1], args[2])
+			return a.setProperty(cmd, args[0], PropMeta+args[1], args[2])
 		},
 	}
 }
@@ -283,14 +286,14 @@ func (a *App) metaRemove() *cobra.Command {
 		Short:   "Remove a key",
 		Args:    exactArgs(2, "a volume's name and a key"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			v, err := a.volume(cmd, args[0], false)
+			v, err := a.Volume(cmd, args[0], false)
 			if err != nil {
 				return err
 			}
-			if _, ok := v.Properties[propMeta+args[1]]; !ok {
+			if _, ok := v.Properties[PropMeta+args[1]]; !ok {
 				return fmt.Errorf("key %q of volume %q: %w", args[1], v.Name, atoll.ErrNotExist)
 			}
-			return a.setProperty(cmd, args[0], propMeta+args[1], "")
+			return a.setProperty(cmd, args[0], PropMeta+args[1], "")
 		},
 	}
 }
@@ -299,12 +302,12 @@ func (a *App) metaRemove() *cobra.Command {
 func (a *App) setProperty(cmd *cobra.Command, name, key, value string) error {
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		_, err := c.Names.SetProperties(ctx, connect.NewRequest(&atollv1.SetPropertiesRequest{Path: volumeName(name), Properties: map[string]string{key: value}}))
-		return a.didYouMean(ctx, c, name, err)
+		return a.DidYouMean(ctx, c, name, err)
 	})
 }
 
-// parseExpiry reads when something ends: a date, a time, or how long from now.
-func parseExpiry(text string, now time.Time) (time.Time, error) {
+// ParseExpiry reads when something ends: a date, a time, or how long from now.
+func ParseExpiry(text string, now time.Time) (time.Time, error) {
 	text = strings.TrimSpace(text)
 	if text == "now" {
 		return now, nil
@@ -331,7 +334,7 @@ func parseExpiry(text string, now time.Time) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, usagef("%q is no time; want 2006-01-02, \"2006-01-02 15:04:05\", or how long from now, like 36h or 7d", text)
+	return time.Time{}, client.Usagef("%q is not a time; want 2006-01-02, \"2006-01-02 15:04:05\", or a duration from now such as 36h or 7d", text)
 }
 
 func singular(unit string) string {

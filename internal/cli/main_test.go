@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/cobra"
 	"go.uber.org/goleak"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -19,6 +20,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -119,11 +121,16 @@ func serveFake(t *testing.T, f api.Backend) {
 	t.Setenv("ATOLL_SERVER", "unix:"+filepath.Join(dir, "api.sock"))
 }
 
+// RBDCommand is set by frontends_test.go.
+var RBDCommand func(*App) *cobra.Command
+
 // run runs a command line and returns its exit code and what it printed.
 func run(t *testing.T, args ...string) (code int, out, err string) {
 	t.Helper()
 	var stdout, stderr bytes.Buffer
-	app := &App{In: strings.NewReader(""), Out: &stdout, Err: &stderr}
-	code = Run(t.Context(), app, New(app, "test"), args)
+	app := &App{App: client.App{In: strings.NewReader(""), Out: &stdout, Err: &stderr}}
+	root := New(app, "test")
+	root.AddCommand(RBDCommand(app))
+	code = Run(t.Context(), app, root, args)
 	return code, stdout.String(), stderr.String()
 }

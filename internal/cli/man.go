@@ -23,7 +23,7 @@ func (a *App) manCommand() *cobra.Command {
 		Args:    exactArgs(1, "a directory"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := os.MkdirAll(args[0], 0o755); err != nil {
-				return fmt.Errorf("make directory for man pages: %v: %w", err, atoll.ErrInvalid)
+				return fmt.Errorf("create directory for man pages: %v: %w", err, atoll.ErrInvalid)
 			}
 			n, err := writeMan(args[0], cmd.Root())
 			if err == nil {

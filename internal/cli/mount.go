@@ -15,33 +15,39 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
 )
 
 // mountCommands are "atoll mount" and "atoll umount".
 func (a *App) mountCommands() []*cobra.Command {
-	var readOnly, force, client, foreground, remount bool
+	var readOnly, force, local, foreground, remount bool
 	var flags string
 	mount := &cobra.Command{
 		Use:   "mount [NAME[@VERSION][:/DIRECTORY] DIR]",
-		Short: "Mount a file system on this machine, or list what is mounted",
-		Long: `Mount a file system, or a version of one to read, on a directory of this machine.
-The server here serves the mount, and makes it again whenever it starts; "atoll
-umount" ends it for good. Without arguments the mounts of the server are listed.
+		Short: "Mount a file system on this machine, or list mounts",
+		Long: `Mount a file system, or a read-only version of one, on a local directory. The
+local server serves the mount and restores it on every start, until "atoll
+umount". Without arguments, list the server's mounts. Mounts are nosuid and
+nodev unless root passes --flags suid,dev.
 
-On a machine without a server, --server names one elsewhere, and --token-file its
-credential. A process that stays here serves the mount then, until "atoll umount"; after
-a restart of the machine /etc/fstab makes it again.
+On a machine without a server, name a remote one with --server and its
+credential with --token-file. A local background process then serves the mount
+until "atoll umount". To mount it again after a reboot, add it to /etc/fstab.
 
-By its names mount.atoll and mount.fuse.atoll this program is the helper of mount(8),
-also for /etc/fstab and systemd:
-ln -s /usr/bin/atoll /sbin/mount.atoll
-ln -s /usr/bin/atoll /sbin/mount.fuse.atoll`,
+Any Unix user can mount a file system as its owner, with --server and --user.
+Only that Unix user can enter the mount, and appears to own every file in it.
+
+Under the names mount.atoll and mount.fuse.atoll, this program is a helper for
+mount(8), /etc/fstab and systemd:
+
+  ln -s /usr/bin/atoll /sbin/mount.atoll
+  ln -s /usr/bin/atoll /sbin/mount.fuse.atoll`,
 		Example: "  atoll mount photos /mnt/photos\n  atoll mount photos@monday:/2024 /mnt/old",
 		GroupID: "use",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 0 && len(args) != 2 {
-				return usagef("want a file system's name and a directory, or nothing")
+				return client.Usagef("want a file system's name and a directory, or no arguments")
 			}
 			return nil
 		},
@@ -58,18 +64,18 @@ ln -s /usr/bin/atoll /sbin/mount.fuse.atoll`,
 			if foreground {
 				return a.serveMount(cmd.Context(), req)
 			}
-			return a.mount(cmd, args[0], req, client)
+			return a.mount(cmd, args[0], req, local)
 		},
 		ValidArgsFunction: a.completeArgs,
 	}
-	mount.Flags().BoolVar(&readOnly, "read-only", false, "refuse writes")
-	mount.Flags().StringVar(&flags, "flags", "", "more of mount(8)'s options: nosuid, nodev, noexec, nosymfollow, noatime, nodiratime, relatime, sync")
-	mount.Flags().BoolVar(&remount, "remount", false, "give the mount that is there these options, and no others")
-	mount.Flags().BoolVar(&client, "client", false, "have a process here serve it, as for a server elsewhere")
-	mount.Flags().BoolVar(&foreground, "foreground", false, "with --client, be that process")
+	mount.Flags().BoolVar(&readOnly, "read-only", false, "attach read-only")
+	mount.Flags().StringVar(&flags, "flags", "", "further mount(8) options: suid, dev, noexec, nosymfollow, noatime, nodiratime, relatime, sync")
+	mount.Flags().BoolVar(&remount, "remount", false, "replace the options of an existing mount")
+	mount.Flags().BoolVar(&local, "client", false, "serve the mount from a separate local process, as for a remote server")
+	mount.Flags().BoolVar(&foreground, "foreground", false, "with --client, serve the mount from this process")
 	umount := &cobra.Command{
 		Use: "umount DIR", Aliases: []string{"unmount"},
-		Short:   "End a mount of a file system",
+		Short:   "Unmount a file system",
 		Example: "  atoll umount /mnt/photos",
 		GroupID: "use",
 		Args:    exactArgs(1, "the directory of a mount"),
@@ -81,19 +87,22 @@ ln -s /usr/bin/atoll /sbin/mount.fuse.atoll`,
 			return a.umount(cmd, dir, force)
 		},
 	}
-	umount.Flags().BoolVar(&force, "force", false, "also while files are in use; their programs get errors")
+	umount.Flags().BoolVar(&force, "force", false, "unmount even if files are open; their users get errors")
 	return []*cobra.Command{mount, umount}
 }
 
-func (a *App) mount(cmd *cobra.Command, what string, req *atollv1.MountRequest, client bool) error {
+func (a *App) mount(cmd *cobra.Command, what string, req *atollv1.MountRequest, local bool) error {
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-		own := client || !c.Local()
+		own := local || !c.Local()
 		if own && !req.Remount {
 			return a.clientMount(cmd, what, req)
 		}
 		m, err := connect.NewResponse(&atollv1.MountInfo{Name: req.Name, Path: req.Path, Dir: req.Dir, ReadOnly: req.ReadOnly}), atoll.ErrNotExist
 		if !own {
 			m, err = c.Mounts.Mount(ctx, connect.NewRequest(req))
+			if errors.Is(err, atoll.ErrDenied) && !req.Remount && !c.Anonymous() { // the server mounts only for administrators
+				return a.clientMount(cmd, what, req)
+			}
 		}
 		if req.Remount && errors.Is(err, atoll.ErrNotExist) { // a process of its own serves it
 			err = remountHere(req)
@@ -101,8 +110,8 @@ func (a *App) mount(cmd *cobra.Command, what string, req *atollv1.MountRequest, 
 		if err != nil {
 			return err
 		}
-		return a.show(m.Msg, func() {
-			if !a.quiet {
+		return a.Show(m.Msg, func() {
+			if !a.Quiet {
 				fmt.Fprintf(a.Out, "%s on %s\n", what, m.Msg.Dir)
 			}
 		})
@@ -117,7 +126,7 @@ func remountHere(req *atollv1.MountRequest) error {
 	}
 	name, _ := fuse.Found(req.Dir, time.Second)
 	if name == "" {
-		return fmt.Errorf("remount %s: no file system of Atoll is mounted there: %w", req.Dir, atoll.ErrNotExist)
+		return fmt.Errorf("remount %s: no Atoll file system is mounted there: %w", req.Dir, atoll.ErrNotExist)
 	}
 	return fuse.Remount(req.Dir, flags, req.ReadOnly || strings.Contains(name, "@"))
 }
@@ -129,10 +138,10 @@ const forceWait = 20 * time.Second
 // that does not answer has, is ended here.
 func (a *App) umount(cmd *cobra.Command, dir string, force bool) error {
 	if force && !cmd.Flags().Changed("timeout") {
-		a.timeout = forceWait
+		a.Timeout = forceWait
 	}
-	err := fmt.Errorf("unmount %s: no file system of Atoll is mounted there: %w", dir, atoll.ErrNotExist)
-	if a.serverHere() {
+	err := fmt.Errorf("unmount %s: no Atoll file system is mounted there: %w", dir, atoll.ErrNotExist)
+	if a.serverHere() && !fuse.Private(dir) {
 		err = a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 			_, err := c.Mounts.Unmount(ctx, connect.NewRequest(&atollv1.UnmountRequest{Dir: dir, Force: force}))
 			return err
@@ -151,7 +160,7 @@ func (a *App) umount(cmd *cobra.Command, dir string, force bool) error {
 		ctx, cancel := context.WithTimeout(cmd.Context(), forceWait)
 		defer cancel()
 		if err := fuse.Sync(ctx, dir); err != nil {
-			return api.WithHint(err, "it stays mounted; --force ends it all the same")
+			return api.WithHint(err, "it is still mounted; --force unmounts it anyway")
 		}
 		if err := fuse.Leave(dir); err != nil {
 			return api.WithHint(err, "close what uses it (fuser -m "+dir+"), or add --force")
@@ -162,7 +171,7 @@ func (a *App) umount(cmd *cobra.Command, dir string, force bool) error {
 		return cerr
 	}
 	if !errors.Is(err, atoll.ErrNotExist) {
-		a.hint("its server did not answer; when it starts again it mounts %s again", name)
+		a.Hint("its server did not respond, and will mount %s again when it restarts", name)
 	}
 	return nil
 }
@@ -170,10 +179,10 @@ func (a *App) umount(cmd *cobra.Command, dir string, force bool) error {
 // serverHere tells whether the commands' server is on this machine and so may have mounts
 // here. For others neither they nor a credential are needed.
 func (a *App) serverHere() bool {
-	if a.server == "" {
+	if a.Server == "" {
 		return true
 	}
-	c, err := api.NewClient(a.server, api.Credential{}, nil)
+	c, err := api.NewClient(a.Server, api.Credential{}, nil)
 	return err != nil || c.Local() // who asks it gets that error
 }
 
@@ -184,6 +193,8 @@ func (a *App) listMounts(cmd *cobra.Command) error {
 			r, err := c.Mounts.ListMounts(ctx, connect.NewRequest(&atollv1.ListMountsRequest{}))
 			if err == nil {
 				list = r.Msg
+			} else if errors.Is(err, atoll.ErrDenied) && !c.Anonymous() { // a user's mounts are not the server's
+				return nil
 			}
 			return err
 		})
@@ -196,7 +207,7 @@ func (a *App) listMounts(cmd *cobra.Command) error {
 			list.Mounts = append(list.Mounts, &atollv1.MountInfo{Name: name, Dir: dir, State: "mounted by another process"})
 		}
 	}
-	return a.show(list, func() {
+	return a.Show(list, func() {
 		for _, m := range list.Mounts {
 			what := m.Name
 			if m.Path != "" {

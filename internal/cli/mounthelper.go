@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
 )
 
@@ -23,8 +24,8 @@ func IsMountHelper(program string) bool {
 func RunMountHelper(ctx context.Context, app *App, root *cobra.Command, args []string) int {
 	args, err := helperArgs(args)
 	if err != nil {
-		app.printError(root, err)
-		return ExitCode(err)
+		app.PrintError(root, err)
+		return client.ExitCode(err)
 	}
 	return Run(ctx, app, root, args)
 }
@@ -66,7 +67,7 @@ func helperArgs(args []string) ([]string, error) {
 		}
 	}
 	if len(places) != 2 {
-		return nil, usagef("want NAME[@VERSION][:/DIRECTORY] DIR [-o OPTIONS], as mount(8) gives them; got %s", count(len(places), "place"))
+		return nil, client.Usagef("want NAME[@VERSION][:/DIRECTORY] DIR [-o OPTIONS], as mount(8) gives them; got %s", count(len(places), "place"))
 	}
 	if sloppy { // what is not known is left out
 		flags = slices.DeleteFunc(flags, func(o string) bool { _, err := fuse.ParseFlags(o); return err != nil })
@@ -79,6 +80,6 @@ func helperArgs(args []string) ([]string, error) {
 
 // ownToMount are options that say nothing to a file system, or what holds anyway.
 var ownToMount = []string{"", "rw", "defaults", "auto", "noauto", "nofail", "_netdev", "user", "nouser", "users", "owner", "group",
-	"suid", "dev", "exec", "atime", "diratime", "async", "comment", "symfollow",
+	"exec", "atime", "diratime", "async", "comment", "symfollow",
 	// What every mount has; mount(8) repeats it for a remount.
 	"default_permissions", "allow_other", "user_id", "group_id", "max_read", "rootmode"}

@@ -13,6 +13,7 @@ func TestHelperArgs(t *testing.T) {
 		{"photos /mnt/p -o remount,ro,relatime,user_id=0,allow_other,max_read=4096", "mount --quiet --remount --read-only --flags relatime -- photos /mnt/p"},
 		{"photos /mnt/p -o server=https://a:1,token-file=/etc/atoll/token,_netdev", "mount --quiet --server https://a:1 --token-file /etc/atoll/token -- photos /mnt/p"},
 		{"photos /mnt/p -s -o rw,sideways,noexec", "mount --quiet --flags noexec -- photos /mnt/p"},
+		{"photos /mnt/p -o rw,allow_suid,dev", "mount --quiet --flags allow_suid,dev -- photos /mnt/p"},
 		{"photos", ""},
 	} {
 		got, err := helperArgs(strings.Fields(c.args))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // moveCommand is "atoll move".
@@ -16,37 +17,37 @@ func (a *App) moveCommand() *cobra.Command {
 	req := &atollv1.MoveVolumeRequest{}
 	cmd := &cobra.Command{
 		Use:     "move NAME --to SERVER",
-		Short:   "Have another server serve a volume, file system or database",
+		Short:   "Hand a medium over to another primary server",
 		GroupID: "run",
-		Long: `Have another server serve a volume, a file system or a database. Its data stay
-where they are; only the one server that all its clients are led to, its owner,
-is another then. Clients of NBD and Redis stay connected, whichever server they
-came to, and wait for a moment.
+		Long: `Make another server the primary of a volume, file system or database. The
+primary is the one server that has the medium open; other servers forward to it.
+No data is copied. NBD and Redis clients stay connected, on any server, and see
+a short pause.
 
-What does not follow keeps a medium from moving: mounts of a file system, sessions
-of MiMei, an import, a check that runs. --force cuts these off, but for an import;
-mounts come back by themselves, with files that were open in error.
+File system mounts, MiMei sessions, imports and running checks block the
+handover. --force disconnects all of these except imports. Mounts reconnect
+automatically, but files that were open return errors.
 
-SERVER is a host, or the address of a server's API, as "atoll status" lists them. A
-server that is stopped hands over what is in use by itself.`,
+SERVER is a host name or API address, as listed by "atoll status". A server that
+shuts down cleanly hands over its active media automatically.`,
 		Example:           "  atoll move disk1 --to storage2\n  atoll move db0 --to 10.0.0.7:7400",
 		Args:              exactArgs(1, "the name of a volume, file system or database"),
 		ValidArgsFunction: a.completeArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if req.Name = volumeName(args[0]); req.To == "" {
-				return usagef("say where to, as in: atoll move %s --to storage2", args[0])
+				return client.Usagef("--to is required, as in: atoll move %s --to storage2", args[0])
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Volumes.MoveVolume(ctx, connect.NewRequest(req))
 				if err != nil {
-					return a.didYouMean(ctx, c, args[0], err)
+					return a.DidYouMean(ctx, c, args[0], err)
 				}
-				return a.show(r.Msg, func() { fmt.Fprintf(a.Out, "%s: served by %s\n", r.Msg.Name, r.Msg.Server) })
+				return a.Show(r.Msg, func() { fmt.Fprintf(a.Out, "%s: served by %s\n", r.Msg.Name, r.Msg.Server) })
 			})
 		},
 	}
-	cmd.Flags().StringVar(&req.To, "to", "", "the server: its host, or the address of its API")
-	cmd.Flags().BoolVar(&req.Force, "force", false, "also when it is mounted, or used by what does not follow")
+	cmd.Flags().StringVar(&req.To, "to", "", "host name or API address of the new primary")
+	cmd.Flags().BoolVar(&req.Force, "force", false, "disconnect mounts, MiMei sessions and checks that block the handover")
 	_ = cmd.RegisterFlagCompletionFunc("to", func(_ *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) { // fails only for a flag that is not there
 		return a.complete(args, prefix, func(ctx context.Context, c *api.Client) (names []string, err error) {
 			r, err := c.Cluster.GetStatus(ctx, connect.NewRequest(&atollv1.GetStatusRequest{}))

@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // nodeVerbs are the commands that change nodes.
@@ -20,67 +21,72 @@ func (a *App) nodeVerbs() []*cobra.Command {
 	var wait bool
 	drain := &cobra.Command{
 		Use:   "drain ID",
-		Short: "Have other nodes take over a node's copies",
-		Long: `Have other nodes take over all copies that a node holds. It takes no new
-segments from then on, and serves reads until others hold everything. Nothing
-stops meanwhile; undrain takes it back. Refused when the other nodes are too few
-or have too little room.`,
+		Short: "Move all data off a node",
+		Long: `Move all replicas and shards from a node to other nodes. The node accepts no new
+segments, and serves reads until its data has moved. Client I/O continues;
+"atoll node undrain" cancels the drain. It is refused if the other nodes are too
+few or lack free space.`,
 		Args:    cobra.ExactArgs(1),
 		Example: "  atoll node drain 3 --wait\n  atoll node remove 3",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.drainNode(cmd, args[0], "0", wait)
 		},
 	}
-	drain.Flags().BoolVar(&wait, "wait", false, "return when the node holds nothing that is needed")
+	drain.Flags().BoolVar(&wait, "wait", false, "wait until the node is drained")
 	replace := &cobra.Command{
 		Use:   "replace ID NEW",
-		Short: "Have another node take the place of one",
-		Long: `Like drain, but the copies go to the node NEW wherever failure domains allow it.
-The old node may be down. Remove it when it is done.`,
+		Short: "Move a node's data to a replacement node",
+		Long: `Like drain, but the data goes to node NEW wherever failure domains allow. The
+old node may be down. Remove it when the replacement is complete.`,
 		Args:    cobra.ExactArgs(2),
 		Example: "  atoll node replace 3 7 --wait\n  atoll node remove 3",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.drainNode(cmd, args[0], args[1], wait)
 		},
 	}
-	replace.Flags().BoolVar(&wait, "wait", false, "return when the old node holds nothing that is needed")
+	replace.Flags().BoolVar(&wait, "wait", false, "wait until the old node is drained")
 	undrain := &cobra.Command{
 		Use:   "undrain ID",
-		Short: "Let a node that is drained take segments again",
+		Short: "Cancel a drain, so that the node accepts segments again",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := a.setNode(cmd, args[0], "active", "0")
 			if err == nil {
-				a.hint("node %d is active", n.Id)
+				a.Hint("node %d is active", n.Id)
 			}
 			return err
 		},
 	}
 	remove := &cobra.Command{
 		Use:   "remove ID",
-		Short: "Take a node out of the cluster for good",
-		Long: `Take a node out of the cluster for good. One that lives has to be drained
-first; what one held that is down is copied anew on others at once. Refused when
-data would be lost. A removed disk is not let in again unless it is emptied. When
-its whole machine leaves, "atoll certificate revoke" ends its server's access.`,
+		Short: "Remove a node from the cluster permanently",
+		Long: `Remove a node from the cluster permanently. A node that is up must be drained
+first. For a node that is down, repair onto other nodes starts immediately.
+Removal is refused if it would lose data. To reuse the disk, empty it and run
+"atoll node add". If the whole machine is leaving, also revoke its server with
+"atoll certificate revoke".`,
 		Args:    cobra.ExactArgs(1),
 		Example: "  atoll node remove 3",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			n, err := a.setNode(cmd, args[0], "removed", "0")
 			if err == nil {
-				a.hint("node %d is removed", n.Id)
+				a.Hint("node %d is removed", n.Id)
 			}
 			return err
 		},
 	}
 	add := &cobra.Command{
 		Use:   "add DIRECTORY",
-		Short: "Add a disk to the running server as one more node",
-		Long: `Add a disk to the server that is asked, while it runs, as one more storage
-node. It stays when the server starts anew. The directory is on the server's
-machine, best the root of a disk of its own, and empty. Copies move there by
-themselves until all nodes are evenly full. To add a machine, start a server
-there with --join.`,
+		Short: "Add a disk to a running server as a new node",
+		Long: `Add a disk to the server that you are connected to, as a new storage node. The
+server keeps it across restarts. The directory must be empty and on the server's
+machine, preferably the root of a dedicated disk. Data is rebalanced
+automatically until all nodes are equally full. To add a machine, start a server
+on it with --join.
+
+Use this command also to format an empty directory that held a node before, as
+after a disk replacement. A server never does that automatically, because the
+disk may only be unmounted.`,
 		Args:    cobra.ExactArgs(1),
 		Example: "  atoll node add /mnt/disk4",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -93,7 +99,7 @@ there with --join.`,
 				if err != nil {
 					return err
 				}
-				return a.show(r.Msg, func() { fmt.Fprintf(a.Out, "node %d in %s\n", r.Msg.Id, r.Msg.Path) })
+				return a.Show(r.Msg, func() { fmt.Fprintf(a.Out, "node %d in %s\n", r.Msg.Id, r.Msg.Path) })
 			})
 		},
 	}
@@ -135,10 +141,10 @@ func (a *App) drainNode(cmd *cobra.Command, id, heir string, wait bool) error {
 		return err
 	}
 	if !wait {
-		a.hint("node %d is being drained; \"atoll node ls\" shows how far it is", n.Id)
+		a.Hint("node %d is draining; \"atoll node ls\" shows the progress", n.Id)
 		return nil
 	}
-	return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 		tick := time.NewTicker(time.Second)
 		defer tick.Stop()
 		said := ""
@@ -148,7 +154,7 @@ func (a *App) drainNode(cmd *cobra.Command, id, heir string, wait bool) error {
 				return err
 			}
 			if text != said {
-				a.hint("%s", text)
+				a.Hint("%s", text)
 				said = text
 			}
 			if done {
@@ -181,13 +187,13 @@ func drained(ctx context.Context, c *api.Client, id uint32) (text string, done b
 	case node == nil:
 		return "", false, fmt.Errorf("node %d: %w", id, atoll.ErrNotExist)
 	case node.State == "active":
-		return "", false, fmt.Errorf("node %d is not drained any more: %w", id, atoll.ErrConflict)
+		return "", false, fmt.Errorf("the drain of node %d was canceled: %w", id, atoll.ErrConflict)
 	case node.Copysets == 0:
 		return fmt.Sprintf("node %d is drained", id), true, nil
 	}
-	text = fmt.Sprintf("node %d: %s left, %s to copy", id, count(int(node.Copysets), "copyset"), FormatSize(left))
+	text = fmt.Sprintf("node %d: %s left, %s to copy", id, count(int(node.Copysets), "copyset"), client.FormatSize(left))
 	if rate > 0 {
-		text += fmt.Sprintf(", %s/s, %v", FormatSize(rate), (time.Duration(float64(left)/float64(rate)) * time.Second).Round(time.Second))
+		text += fmt.Sprintf(", %s/s, %v", client.FormatSize(rate), (time.Duration(float64(left)/float64(rate)) * time.Second).Round(time.Second))
 	}
 	return text, false, nil
 }

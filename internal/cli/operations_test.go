@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // The picture of top: rates over the interval, the busiest first, never wider than a
@@ -36,7 +37,7 @@ func TestTopPicture(t *testing.T) {
 		t.Errorf("%d lines:\n%s", len(lines), text)
 	}
 	for _, l := range lines {
-		if n := len([]rune(l)); n > columns {
+		if n := len([]rune(l)); n > client.Columns {
 			t.Errorf("%d columns: %s", n, l)
 		}
 	}

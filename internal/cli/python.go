@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/python"
 )
 
@@ -19,10 +20,10 @@ func (a *App) pythonCommand() *cobra.Command {
 		Use:     "python",
 		Short:   "Print the curvefs module for Python",
 		GroupID: "use",
-		Long: `Print curvefs.py, the module with which scripts for Curve use this cluster. It
-is one file that needs nothing but Python (2.7, or 3.6 and later). With --env it
-is put into a directory, and what is printed makes the shell's Python find it.
-With --wheel a wheel for pip is put there, and its path is printed.`,
+		Long: `Print curvefs.py, the module that lets Python scripts written for Curve use this
+cluster. It is a single file with no dependencies, for Python 2.7 or 3.6 and
+later. --env writes it to a directory and prints the shell command that sets
+PYTHONPATH. --wheel writes a wheel for pip and prints its path.`,
 		Example: `  atoll python > curvefs.py
   eval "$(atoll python --env)" && python3 script.py
   pip install --no-index "$(atoll python --wheel --dir .)"`,
@@ -30,7 +31,7 @@ With --wheel a wheel for pip is put there, and its path is printed.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch {
 			case env && wheel:
-				return usagef("--env or --wheel, not both")
+				return client.Usagef("--env or --wheel, not both")
 			case wheel:
 				return a.pythonWheel(dir, cmd.Root().Version)
 			case !env:
@@ -40,9 +41,9 @@ With --wheel a wheel for pip is put there, and its path is printed.`,
 			return a.pythonEnv(dir)
 		},
 	}
-	cmd.Flags().BoolVar(&env, "env", false, "put the module into a directory and print the setting of PYTHONPATH")
-	cmd.Flags().BoolVar(&wheel, "wheel", false, "put a wheel for pip into a directory and print its path")
-	cmd.Flags().StringVar(&dir, "dir", "", "that directory (default: atoll/python in the user's cache)")
+	cmd.Flags().BoolVar(&env, "env", false, "write the module to a directory and print the PYTHONPATH setting")
+	cmd.Flags().BoolVar(&wheel, "wheel", false, "write a wheel for pip to a directory and print its path")
+	cmd.Flags().StringVar(&dir, "dir", "", "directory for --env and --wheel (default: atoll/python in the user's cache)")
 	return cmd
 }
 
@@ -76,7 +77,7 @@ func putPython(dir, name string, text []byte) (string, error) {
 	if dir == "" {
 		cache, err := os.UserCacheDir()
 		if err != nil {
-			return "", usagef("no directory for the module: %w; name one with --dir", err)
+			return "", client.Usagef("no directory for the module: %w; name one with --dir", err)
 		}
 		dir = filepath.Join(cache, "atoll", "python")
 	}
@@ -85,7 +86,7 @@ func putPython(dir, name string, text []byte) (string, error) {
 		err = os.MkdirAll(dir, 0o755)
 	}
 	if err != nil {
-		return "", fmt.Errorf("make directory for the module: %w", err)
+		return "", fmt.Errorf("create directory for the module: %w", err)
 	}
 	path := filepath.Join(dir, name)
 	tmp, err := os.CreateTemp(dir, ".curvefs-")
@@ -97,7 +98,7 @@ func putPython(dir, name string, text []byte) (string, error) {
 		err = os.Rename(tmp.Name(), path)
 	}
 	if err != nil {
-		return "", errors.Join(fmt.Errorf("write %s: %w", path, err), removeIfThere(tmp.Name()))
+		return "", errors.Join(fmt.Errorf("write %s: %w", path, err), RemoveIfThere(tmp.Name()))
 	}
 	return path, nil
 }

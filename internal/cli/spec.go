@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // Words that name a version by its role.
@@ -17,29 +19,29 @@ const (
 	versionRelease = "release"
 )
 
-// spec names a volume, and perhaps one of its versions: NAME[@VERSION].
-type spec struct{ name, version string }
+// Spec names a volume, and perhaps one of its versions: NAME[@VERSION].
+type Spec struct{ Name, Version string }
 
 // String returns the spec as users write it.
-func (s spec) String() string {
-	if s.version == "" {
-		return s.name
+func (s Spec) String() string {
+	if s.Version == "" {
+		return s.Name
 	}
-	return s.name + "@" + s.version
+	return s.Name + "@" + s.Version
 }
 
-// parseSpec splits NAME[@VERSION]; the optional prefix "vol/" is taken off.
-func parseSpec(arg string) (spec, error) {
+// ParseSpec splits NAME[@VERSION]; the optional prefix "vol/" is taken off.
+func ParseSpec(arg string) (Spec, error) {
 	name, version, at := strings.Cut(volumeName(arg), "@")
 	switch {
 	case name == "":
-		return spec{}, usagef("%q names no volume; want NAME or NAME@VERSION", arg)
+		return Spec{}, client.Usagef("%q names no volume; want NAME or NAME@VERSION", arg)
 	case at && version == "":
-		return spec{}, usagef("%q names no version; want NAME@VERSION", arg)
+		return Spec{}, client.Usagef("%q names no version; want NAME@VERSION", arg)
 	case strings.Contains(version, "@") || strings.Contains(version, "/"):
-		return spec{}, usagef("%q: want NAME@VERSION with one @ and no / behind it", arg)
+		return Spec{}, client.Usagef("%q: want NAME@VERSION with one @ and no / after it", arg)
 	}
-	return spec{name, version}, nil
+	return Spec{name, version}, nil
 }
 
 // snapFlag is rbd's way to name a version apart from its volume.
@@ -50,22 +52,22 @@ func (f *snapFlag) add(cmd *cobra.Command) {
 }
 
 // spec reads arg, which may leave the version to --snap.
-func (f *snapFlag) spec(arg string) (spec, error) {
-	s, err := parseSpec(arg)
+func (f *snapFlag) spec(arg string) (Spec, error) {
+	s, err := ParseSpec(arg)
 	switch {
 	case err != nil || f.snap == "":
 		return s, err
-	case s.version != "" && s.version != f.snap:
-		return s, usagef("%q and --snap %s name two versions", arg, f.snap)
+	case s.Version != "" && s.Version != f.snap:
+		return s, client.Usagef("%q and --snap %s name two versions", arg, f.snap)
 	}
-	return parseSpec(s.name + "@" + f.snap)
+	return ParseSpec(s.Name + "@" + f.snap)
 }
 
 // version is spec for commands that need a version.
-func (f *snapFlag) version(arg string) (spec, error) {
+func (f *snapFlag) version(arg string) (Spec, error) {
 	s, err := f.spec(arg)
-	if err == nil && s.version == "" {
-		err = usagef("%q names no version; want NAME@VERSION, as in %s@last", arg, s.name)
+	if err == nil && s.Version == "" {
+		err = client.Usagef("%q names no version; want NAME@VERSION, as in %s@last", arg, s.Name)
 	}
 	return s, err
 }
@@ -112,3 +114,6 @@ func findVersion(r *atollv1.ListVersionsResponse, name string) *atollv1.Version 
 
 // moment formats a time for people.
 func moment(t time.Time) string { return t.Local().Format(time.DateTime) }
+
+// Numbered names a version by its number, which has no second meaning.
+func Numbered(name string, v *atollv1.Version) string { return fmt.Sprintf("%s@%d", name, v.Number) }

@@ -21,33 +21,33 @@ import (
 // up after a minute of silence.
 const keepEvery = 15 * time.Second
 
-// target is a volume that takes a diff.
-type target struct{ *image }
+// Target is a volume that takes a diff.
+type Target struct{ *Image }
 
-var _ transfer.Target = target{}
+var _ transfer.Target = Target{}
 
 // Begin implements transfer.Target. An import that begins at no version, or is
 // forced, begins at one made for it of the head as it is.
-func (t target) Begin(ctx context.Context, from string, force bool) (transfer.Stage, error) {
-	vol, err := t.volume(ctx)
+func (t Target) Begin(ctx context.Context, from string, force bool) (transfer.Stage, error) {
+	vol, err := t.Volume(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s := &diffStage{stageDisk: stageDisk{image: t.image, urls: vol.Urls}, vol: vol, stop: make(chan struct{})}
+	s := &diffStage{stageDisk: stageDisk{Image: t.Image, urls: vol.Urls}, vol: vol, stop: make(chan struct{})}
 	var v *atollv1.Version
 	if from == "" || force {
 		if v, err = t.freeze(ctx); err != nil {
 			return nil, err
 		}
-		s.base = &state{c: t.c, name: t.name, v: v, temporary: true}
+		s.base = &state{c: t.C, name: t.Name, v: v, temporary: true}
 		if !force {
 			err = t.mustBeEmpty(ctx, v)
 		}
 	} else if v, err = t.find(ctx, from); err == nil && v == nil {
-		err = fmt.Errorf("version %q of volume %q: %w", from, t.name, atoll.ErrNotExist)
+		err = fmt.Errorf("version %q of volume %q: %w", from, t.Name, atoll.ErrNotExist)
 	}
 	if err == nil {
-		err = s.begin(ctx, v)
+		err = s.begin(ctx, &atollv1.BeginImportRequest{Name: t.Name, From: strconv.FormatUint(v.Number, 10)})
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Abort(ctx))
@@ -55,30 +55,30 @@ func (t target) Begin(ctx context.Context, from string, force bool) (transfer.St
 	return s, nil
 }
 
-func (t target) find(ctx context.Context, name string) (*atollv1.Version, error) {
-	r, err := t.list(ctx)
+func (t Target) find(ctx context.Context, name string) (*atollv1.Version, error) {
+	r, err := t.List(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return findSnap(r, name), nil
+	return FindSnap(r, name), nil
 }
 
 // mustBeEmpty fails with ErrConflict if a version holds anything but zeros.
-func (t target) mustBeEmpty(ctx context.Context, v *atollv1.Version) error {
+func (t Target) mustBeEmpty(ctx context.Context, v *atollv1.Version) error {
 	empty := true
-	err := diff(ctx, t.c, &atollv1.DiffRequest{Name: fmt.Sprintf("%s@%d", t.name, v.Number)}, func(e *atollv1.Extent) bool {
+	err := Diff(ctx, t.C, &atollv1.DiffRequest{Name: fmt.Sprintf("%s@%d", t.Name, v.Number)}, func(e *atollv1.Extent) bool {
 		empty = empty && e.Zero
 		return empty
 	})
 	if err == nil && !empty {
-		err = fmt.Errorf("volume %q holds data: %w", t.name, atoll.ErrConflict)
+		err = fmt.Errorf("volume %q holds data: %w", t.Name, atoll.ErrConflict)
 	}
 	return err
 }
 
 // stageDisk is what is written to, over NBD.
 type stageDisk struct {
-	*image
+	*Image
 	export string
 	urls   []string
 	disk   *transfer.NBD // nil while it is not open
@@ -88,7 +88,7 @@ type stageDisk struct {
 // open connects, also to see a new size.
 func (d *stageDisk) open(ctx context.Context) (err error) {
 	if err = d.close(); err == nil {
-		d.disk, err = openExport(ctx, d.c, d.urls, d.export, d.conns)
+		d.disk, err = openExport(ctx, d.C, d.urls, d.export, d.Conns)
 	}
 	return err
 }
@@ -114,18 +114,18 @@ func (d *stageDisk) WriteAt(ctx context.Context, p []byte, off int64) error {
 // behind its end; it is zeroed whole.
 func (d *stageDisk) Zero(ctx context.Context, off, n int64) error {
 	if off+n == d.size {
-		n = roundUp(d.size) - off
+		n = RoundUp(d.size) - off
 	}
 	return d.disk.Zero(ctx, off, n)
 }
 
 // Resize implements transfer.Stage.
 func (d *stageDisk) Resize(ctx context.Context, size int64) error {
-	if n := roundUp(size); n != d.disk.Size() {
+	if n := RoundUp(size); n != d.disk.Size() {
 		if err := d.disk.Flush(ctx); err != nil {
 			return err
 		}
-		_, err := d.c.Volumes.ResizeVolume(ctx, connect.NewRequest(&atollv1.ResizeVolumeRequest{Name: d.export, SizeBytes: n, Shrink: true}))
+		_, err := d.C.Volumes.ResizeVolume(ctx, connect.NewRequest(&atollv1.ResizeVolumeRequest{Name: d.export, SizeBytes: n, Shrink: true}))
 		if err != nil {
 			return err
 		}
@@ -133,7 +133,7 @@ func (d *stageDisk) Resize(ctx context.Context, size int64) error {
 			return err
 		}
 	}
-	if tail := roundUp(size) - size; size < d.size && tail > 0 {
+	if tail := RoundUp(size) - size; size < d.size && tail > 0 {
 		if err := d.disk.Zero(ctx, size, tail); err != nil {
 			return err
 		}
@@ -144,10 +144,10 @@ func (d *stageDisk) Resize(ctx context.Context, size int64) error {
 
 // sizeProps is the exact size as a version's properties keep it.
 func (d *stageDisk) sizeProps() map[string]string {
-	if roundUp(d.size) == d.size {
+	if RoundUp(d.size) == d.size {
 		return nil
 	}
-	return map[string]string{propSize: strconv.FormatInt(d.size, 10)}
+	return map[string]string{PropSize: strconv.FormatInt(d.size, 10)}
 }
 
 // diffStage is the private successor of a volume's head.
@@ -161,8 +161,8 @@ type diffStage struct {
 }
 
 // begin starts the import on the server.
-func (s *diffStage) begin(ctx context.Context, from *atollv1.Version) error {
-	r, err := s.c.Versions.BeginImport(ctx, connect.NewRequest(&atollv1.BeginImportRequest{Name: s.name, From: strconv.FormatUint(from.Number, 10)}))
+func (s *diffStage) begin(ctx context.Context, req *atollv1.BeginImportRequest) error {
+	r, err := s.C.Versions.BeginImport(ctx, connect.NewRequest(req))
 	if err != nil {
 		return err
 	}
@@ -170,7 +170,7 @@ func (s *diffStage) begin(ctx context.Context, from *atollv1.Version) error {
 	if err := s.open(ctx); err != nil {
 		return err
 	}
-	s.size = exactSize(s.vol.Properties, s.disk.Size())
+	s.size = ExactSize(s.vol.Properties, s.disk.Size())
 	s.wg.Go(s.keep)
 	return nil
 }
@@ -187,7 +187,7 @@ func (s *diffStage) keep() {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), keepEvery)
 		// An import that the server does not know any more fails at its next step.
-		_, _ = s.c.Versions.KeepImport(ctx, connect.NewRequest(&atollv1.KeepImportRequest{ImportId: s.id, Medium: s.name}))
+		_, _ = s.C.Versions.KeepImport(ctx, connect.NewRequest(&atollv1.KeepImportRequest{ImportId: s.id, Medium: s.Name}))
 		cancel()
 	}
 }
@@ -210,7 +210,7 @@ func (s *diffStage) end() error {
 
 // Snapshot implements transfer.Stage; diffs have no use for it.
 func (s *diffStage) Snapshot(context.Context, transfer.Version) error {
-	return fmt.Errorf("make a version amid a diff: %w", atoll.ErrUnsupported)
+	return fmt.Errorf("create a version during a diff import: %w", atoll.ErrUnsupported)
 }
 
 // Commit implements transfer.Stage.
@@ -221,44 +221,44 @@ func (s *diffStage) Commit(ctx context.Context, version *transfer.Version) error
 	if err := s.close(); err != nil { // the server takes over what is idle
 		return err
 	}
-	req := &atollv1.CommitImportRequest{ImportId: s.id, Medium: s.name, Properties: s.sizeProps()}
+	req := &atollv1.CommitImportRequest{ImportId: s.id, Medium: s.Name, Properties: s.sizeProps()}
 	if version != nil {
-		req.To, req.Protected = keptName(version.Name), version.Protected
+		req.To, req.Protected = KeptName(version.Name), version.Protected
 	}
-	if _, err := s.c.Versions.CommitImport(ctx, connect.NewRequest(req)); err != nil {
+	if _, err := s.C.Versions.CommitImport(ctx, connect.NewRequest(req)); err != nil {
 		return err
 	}
-	return errors.Join(s.end(), keepSize(ctx, s.c, s.name, s.vol.Properties, s.size))
+	return errors.Join(s.end(), KeepSize(ctx, s.C, s.Name, s.vol.Properties, s.size))
 }
 
 // Abort implements transfer.Stage.
 func (s *diffStage) Abort(ctx context.Context) error {
 	err := s.close()
 	if s.id != "" {
-		_, aerr := s.c.Versions.AbortImport(ctx, connect.NewRequest(&atollv1.AbortImportRequest{ImportId: s.id, Medium: s.name}))
+		_, aerr := s.C.Versions.AbortImport(ctx, connect.NewRequest(&atollv1.AbortImportRequest{ImportId: s.id, Medium: s.Name}))
 		err = errors.Join(err, aerr)
 	}
 	return errors.Join(err, s.end())
 }
 
-// maker makes a volume of an image stream.
-type maker struct {
-	*image
-	req *atollv1.CreateVolumeRequest // replicas, cache and so on
+// Maker makes a volume of an image stream.
+type Maker struct {
+	*Image
+	Req *atollv1.CreateVolumeRequest // replicas, cache and so on
 }
 
-var _ transfer.Maker = (*maker)(nil)
+var _ transfer.Maker = (*Maker)(nil)
 
 // Create implements transfer.Maker.
-func (m *maker) Create(ctx context.Context, h rbdstream.Header, size int64) (transfer.Stage, error) {
-	req := &atollv1.CreateVolumeRequest{Name: m.name, SizeBytes: roundUp(size), Replicas: m.req.Replicas, Cache: m.req.Cache,
-		Description: m.req.Description, Owner: m.req.Owner, Properties: headerProperties(h)}
-	maps.Copy(req.Properties, m.req.Properties)
-	r, err := m.c.Volumes.CreateVolume(ctx, connect.NewRequest(req))
+func (m *Maker) Create(ctx context.Context, h rbdstream.Header, size int64) (transfer.Stage, error) {
+	req := &atollv1.CreateVolumeRequest{Name: m.Name, SizeBytes: RoundUp(size), Replicas: m.Req.Replicas, Cache: m.Req.Cache,
+		Description: m.Req.Description, Owner: m.Req.Owner, Properties: headerProperties(h)}
+	maps.Copy(req.Properties, m.Req.Properties)
+	r, err := m.C.Volumes.CreateVolume(ctx, connect.NewRequest(req))
 	if err != nil {
 		return nil, err
 	}
-	s := &newStage{stageDisk{image: m.image, export: m.name, urls: r.Msg.Urls, size: size}}
+	s := &newStage{stageDisk{Image: m.Image, export: m.Name, urls: r.Msg.Urls, size: size}}
 	if err := s.open(ctx); err != nil {
 		return nil, errors.Join(err, s.Abort(ctx))
 	}
@@ -273,8 +273,8 @@ func (s *newStage) Snapshot(ctx context.Context, v transfer.Version) error {
 	if err := s.disk.Flush(ctx); err != nil {
 		return err
 	}
-	_, err := s.c.Versions.CreateVersion(ctx, connect.NewRequest(&atollv1.CreateVersionRequest{
-		Media: []string{s.name}, Name: keptName(v.Name), Protected: v.Protected, Properties: s.sizeProps()}))
+	_, err := s.C.Versions.CreateVersion(ctx, connect.NewRequest(&atollv1.CreateVersionRequest{
+		Media: []string{s.Name}, Name: KeptName(v.Name), Protected: v.Protected, Properties: s.sizeProps()}))
 	return err
 }
 
@@ -288,7 +288,7 @@ func (s *newStage) Commit(ctx context.Context, version *transfer.Version) error 
 			return err
 		}
 	}
-	if err := keepSize(ctx, s.c, s.name, nil, s.size); err != nil {
+	if err := KeepSize(ctx, s.C, s.Name, nil, s.size); err != nil {
 		return err
 	}
 	return s.close()
@@ -296,5 +296,5 @@ func (s *newStage) Commit(ctx context.Context, version *transfer.Version) error 
 
 // Abort implements transfer.Stage.
 func (s *newStage) Abort(ctx context.Context) error {
-	return errors.Join(s.close(), removeVolume(ctx, s.c, s.name))
+	return errors.Join(s.close(), removeVolume(ctx, s.C, s.Name))
 }

@@ -14,13 +14,15 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 func (a *App) statusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "status",
 		Aliases: []string{"health"},
-		Short:   "Sum up the cluster's health and capacity",
+		Short:   "Show the cluster's health and capacity",
 		GroupID: "look",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -29,11 +31,10 @@ func (a *App) statusCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if a.output != "table" {
-					return a.json(r.Msg)
+				if err := a.Show(r.Msg, func() { a.printStatus(r.Msg) }); err != nil || !r.Msg.Stale {
+					return err
 				}
-				a.printStatus(r.Msg)
-				return nil
+				return fmt.Errorf("the cluster has no quorum: %w", atoll.ErrUnavailable)
 			})
 		},
 	}
@@ -53,20 +54,23 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 			media += ", " + count(int(k.n), k.what)
 		}
 	}
+	if s.Stale {
+		media = "as last known"
+	}
 	fmt.Fprintf(a.Out, "%s   %s%s, %s\n", strings.ToUpper(s.Health), count(int(s.NodesTotal), "node"), down, media)
-	for _, r := range s.Reasons {
-		fmt.Fprintf(a.Out, "  - %s\n", r)
+	a.printProblems(s)
+	a.Wrapped("usable     ", fmt.Sprintf("%s free of %s%s", a.Size(s.UsableFreeBytes), a.Size(s.UsableTotalBytes), copiesOf(s)))
+	if taken := s.RawUsedBytes + s.RawReservedBytes + s.RawReclaimableBytes; taken > 0 {
+		fmt.Fprintf(a.Out, "raw        %s free of %s\n", a.Size(s.RawTotalBytes-taken), a.Size(s.RawTotalBytes))
+		fmt.Fprintf(a.Out, "           %s used, %s reserved, %s reclaimable\n", a.Size(s.RawUsedBytes), a.Size(s.RawReservedBytes), a.Size(s.RawReclaimableBytes))
+	} else { // an older server does not tell these apart
+		fmt.Fprintf(a.Out, "raw        %s free of %s\n", a.Size(s.RawFreeBytes), a.Size(s.RawTotalBytes))
 	}
-	for _, n := range s.Notes {
-		fmt.Fprintf(a.Out, "  (%s)\n", n)
-	}
-	fmt.Fprintf(a.Out, "usable     %s free of %s%s\n", a.size(s.UsableFreeBytes), a.size(s.UsableTotalBytes), copiesOf(s))
-	fmt.Fprintf(a.Out, "raw        %s free of %s\n", a.size(s.RawFreeBytes), a.size(s.RawTotalBytes))
 	if r := s.Repair; r != nil {
-		fmt.Fprintf(a.Out, "repair     %s\n", a.repairText(r))
+		a.Wrapped("repair     ", a.repairText(r))
 	}
 	if r := s.Scrub; r != nil {
-		fmt.Fprintf(a.Out, "scrub      %s\n", a.scrubText(r))
+		a.Wrapped("scrub      ", a.scrubText(r))
 	}
 	for _, k := range s.Kept {
 		fmt.Fprintf(a.Out, "kept       %s\n", a.keptLine(k))
@@ -74,27 +78,49 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	for _, p := range s.Processes {
 		mark := ""
 		if p.Answering {
-			mark = "   ← answers"
+			mark = "   ← queried"
 		}
-		fmt.Fprintf(a.Out, "server     %s, pid %d, up %s, %s%s\n", p.Host, p.Pid, ago(p.Started.AsTime()), strings.Join(p.Roles, "+"), mark)
+		fmt.Fprintf(a.Out, "server     %s, pid %d, up %s, %s%s\n", p.Host, p.Pid, client.Ago(p.Started.AsTime()), strings.Join(p.Roles, "+"), mark)
 		if p.Nbd != "" {
 			fmt.Fprintf(a.Out, "           api %s   nbd %s\n", p.Api, p.Nbd)
 		}
 		if p.Media > 0 {
-			fmt.Fprintf(a.Out, "           owner of %s, about %s/s\n", plural(int(p.Media), "open medium", "open media"), count(int(p.Work), "request"))
+			fmt.Fprintf(a.Out, "           primary of %s, about %s/s\n", plural(int(p.Media), "open medium", "open media"), count(int(p.Work), "request"))
 		}
 	}
 	fmt.Fprintf(a.Out, "cluster    %s   atoll %s\n", s.ClusterId, s.Version)
 }
 
+// printProblems prints each problem with its fix.
+func (a *App) printProblems(s *atollv1.GetStatusResponse) {
+	if len(s.Problems) == 0 { // an older server sends only the texts
+		for _, r := range s.Reasons {
+			a.Wrapped("  - ", r)
+		}
+		for _, n := range s.Notes {
+			a.Wrapped("  note: ", n)
+		}
+	}
+	for _, p := range s.Problems {
+		if p.Severity == "note" {
+			a.Wrapped("  note: ", p.Text)
+		} else {
+			a.Wrapped("  - ", p.Text)
+		}
+		if p.Fix != "" {
+			a.Wrapped("    → ", p.Fix)
+		}
+	}
+}
+
 // scrubText tells how far the nodes are with verifying what they hold.
 func (a *App) scrubText(r *atollv1.Scrub) string {
-	text := "resting"
+	text := "idle"
 	if r.Nodes > 0 {
-		text = fmt.Sprintf("%s of %s verified on %s", a.size(r.Bytes), a.size(r.OfBytes), count(int(r.Nodes), "node"))
+		text = fmt.Sprintf("%s of %s verified on %s", a.Size(r.Bytes), a.Size(r.OfBytes), count(int(r.Nodes), "node"))
 	}
 	if r.Oldest != nil {
-		text += ", last whole round ended " + ago(r.Oldest.AsTime()) + " ago"
+		text += ", last full pass ended " + client.Ago(r.Oldest.AsTime()) + " ago"
 	}
 	if r.Damaged > 0 {
 		text += fmt.Sprintf("; %s found damaged, %d repaired", count(int(r.Damaged), "block"), r.Repaired)
@@ -108,15 +134,15 @@ func (a *App) repairText(r *atollv1.Repair) string {
 	if r.Moves > 0 {
 		text := fmt.Sprintf("%s of copysets being replaced", count(int(r.Moves), "member"))
 		if r.Bytes > 0 {
-			text += ", " + a.size(r.Bytes) + " to copy"
+			text += ", " + a.Size(r.Bytes) + " to copy"
 		}
 		if r.Rate > 0 {
-			text += fmt.Sprintf(", %s/s, %s left", a.size(r.Rate), r.Left.AsDuration())
+			text += fmt.Sprintf(", %s/s, %s left", a.Size(r.Rate), r.Left.AsDuration())
 		}
 		parts = append(parts, text)
 	}
 	if r.Stuck > 0 {
-		parts = append(parts, fmt.Sprintf("%s without a node that could take a copy; add one", count(int(r.Stuck), "copyset")))
+		parts = append(parts, fmt.Sprintf("%s with no node available for another replica; add a node", count(int(r.Stuck), "copyset")))
 	}
 	return strings.Join(parts, "; ")
 }
@@ -126,7 +152,14 @@ func copiesOf(s *atollv1.GetStatusResponse) string {
 	if s.UsableTotalBytes <= 0 {
 		return ""
 	}
-	return ", with " + plural(int((s.RawTotalBytes+s.UsableTotalBytes/2)/s.UsableTotalBytes), "copy", "copies") + " of everything"
+	copies := plural(int((s.RawTotalBytes+s.UsableTotalBytes/2)/s.UsableTotalBytes), "replica", "replicas")
+	switch {
+	case s.MediaBelowDefault > 0:
+		return fmt.Sprintf(" at %s; %s fewer", copies, plural(int(s.MediaBelowDefault), "medium has", "media have"))
+	case len(s.Problems) > 0 && s.Health != "healthy":
+		return " at " + copies
+	}
+	return ", with " + copies + " of everything"
 }
 
 // count is a number of things in words: "1 node", "3 nodes".
@@ -140,7 +173,7 @@ func plural(n int, one, many string) string {
 }
 
 func (a *App) nodeCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "node", Short: "Look at storage nodes, drain and remove them", GroupID: "look"}
+	cmd := &cobra.Command{Use: "node", Short: "List, add, drain and remove storage nodes", GroupID: "look"}
 	cmd.AddCommand(a.nodeVerbs()...)
 	cmd.AddCommand(&cobra.Command{
 		Use:     "ls",
@@ -154,11 +187,11 @@ func (a *App) nodeCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if a.output == "jsonl" {
-					return jsonLines(a, r.Msg.Nodes)
+				if a.Output == "jsonl" {
+					return client.JSONLines(&a.App, r.Msg.Nodes)
 				}
-				if a.output != "table" {
-					return a.json(r.Msg)
+				if a.Output != "table" {
+					return a.JSON(r.Msg)
 				}
 				a.printNodes(r.Msg.Nodes)
 				return nil
@@ -188,7 +221,7 @@ func (a *App) printNodes(nodes []*atollv1.Node) {
 		if where == "" {
 			where = n.Address
 		}
-		rows = append(rows, []string{strconv.Itoa(int(n.Id)), n.Condition, a.size(n.FreeBytes), used,
+		rows = append(rows, []string{strconv.Itoa(int(n.Id)), n.Condition, a.Size(n.FreeBytes), used,
 			strconv.Itoa(int(n.Segments)), p99, strconv.FormatUint(n.Errors, 10), where})
 		if moving {
 			i := len(rows) - 1
@@ -199,7 +232,7 @@ func (a *App) printNodes(nodes []*atollv1.Node) {
 	if moving {
 		headers = append(headers[:7:7], "REPAIR", "WHERE")
 	}
-	a.table(headers, rows)
+	a.Table(headers, rows)
 }
 
 // movesText tells what becomes of a node's copies.
@@ -211,10 +244,10 @@ func (a *App) movesText(n *atollv1.Node) string {
 	if n.Joining > 0 {
 		text := fmt.Sprintf("joins %d", n.Joining)
 		if n.CopyBytes > 0 {
-			text += ", " + a.size(n.CopyBytes) + " to copy"
+			text += ", " + a.Size(n.CopyBytes) + " to copy"
 		}
 		if n.CopyRate > 0 {
-			text += ", " + a.size(n.CopyRate) + "/s"
+			text += ", " + a.Size(n.CopyRate) + "/s"
 		}
 		if n.CopyWaiting > 0 {
 			text += fmt.Sprintf(", %d wait", n.CopyWaiting)
@@ -222,14 +255,14 @@ func (a *App) movesText(n *atollv1.Node) string {
 		parts = append(parts, text)
 	}
 	if n.StrayBytes > 0 {
-		parts = append(parts, a.size(n.StrayBytes)+" to go")
+		parts = append(parts, a.Size(n.StrayBytes)+" to go")
 	}
 	return orDash(strings.Join(parts, "; "))
 }
 
 func (a *App) configCommand() *cobra.Command {
 	var origin bool
-	cmd := &cobra.Command{Use: "config", Short: "Look at a server's settings", GroupID: "look"}
+	cmd := &cobra.Command{Use: "config", Short: "Show a server's settings", GroupID: "look"}
 	show := &cobra.Command{
 		Use:   "show",
 		Short: "Show the running server's settings",
@@ -240,8 +273,8 @@ func (a *App) configCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if a.output != "table" {
-					return a.json(r.Msg)
+				if a.Output != "table" {
+					return a.JSON(r.Msg)
 				}
 				rows := make([][]string, 0, len(r.Msg.Settings))
 				for _, s := range r.Msg.Settings {
@@ -255,7 +288,7 @@ func (a *App) configCommand() *cobra.Command {
 				if origin {
 					headers = append(headers, "ORIGIN")
 				}
-				a.table(headers, rows)
+				a.Table(headers, rows)
 				return nil
 			})
 		},
@@ -267,10 +300,10 @@ func (a *App) configCommand() *cobra.Command {
 
 func (a *App) tokenCommand() *cobra.Command {
 	var ttl time.Duration
-	cmd := &cobra.Command{Use: "token", Short: "Let other servers join", GroupID: "run"}
+	cmd := &cobra.Command{Use: "token", Short: "Manage join tokens for new servers", GroupID: "run"}
 	create := &cobra.Command{
 		Use:     "create",
-		Short:   "Make a token with which one more server may join",
+		Short:   "Create a token that lets one server join the cluster",
 		Args:    cobra.NoArgs,
 		Example: "  atoll token create --ttl 10m\n  atoll server --join 127.0.0.1:7400 --token A1…",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -279,11 +312,11 @@ func (a *App) tokenCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if a.output != "table" {
-					return a.json(r.Msg)
+				if a.Output != "table" {
+					return a.JSON(r.Msg)
 				}
 				fmt.Fprintln(a.Out, r.Msg.Token)
-				a.hint("valid until %s; use it with: atoll server --join ADDRESS --token TOKEN", r.Msg.Expires.AsTime().Local().Format(time.DateTime))
+				a.Hint("valid until %s; use it with: atoll server --join ADDRESS --token TOKEN", r.Msg.Expires.AsTime().Local().Format(time.DateTime))
 				return nil
 			})
 		},
@@ -292,7 +325,7 @@ func (a *App) tokenCommand() *cobra.Command {
 	cmd.AddCommand(create, &cobra.Command{
 		Use:     "ls",
 		Aliases: []string{"list"},
-		Short:   "List the tokens that were not used yet",
+		Short:   "List unused join tokens",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
@@ -300,18 +333,18 @@ func (a *App) tokenCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return showList(a, r.Msg, r.Msg.Tokens, func() {
+				return client.ShowList(&a.App, r.Msg, r.Msg.Tokens, func() {
 					var rows [][]string
 					for _, t := range r.Msg.Tokens {
 						rows = append(rows, []string{t.Id, shortTime(t.Created.AsTime()), shortTime(t.Expires.AsTime())})
 					}
-					a.table([]string{"ID", "CREATED", "UNTIL"}, rows)
+					a.Table([]string{"ID", "CREATED", "UNTIL"}, rows)
 				})
 			})
 		},
 	}, &cobra.Command{
 		Use:     "revoke TOKEN",
-		Short:   "Take back a token that was not used yet",
+		Short:   "Revoke an unused join token",
 		Args:    cobra.ExactArgs(1),
 		Example: "  atoll token revoke 5f0c7f0b9d3e2a41",
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -26,6 +26,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // supportCommand is "atoll support".
@@ -33,13 +34,13 @@ func (a *App) supportCommand() *cobra.Command {
 	var names bool
 	cmd := &cobra.Command{
 		Use:     "support [FILE]",
-		Short:   "Collect what helps to find a fault, without secrets, in one file",
+		Short:   "Collect a diagnostics bundle, without secrets",
 		GroupID: "look",
-		Long: `Collect what helps to find a fault in one file (.tar.gz): state, settings,
-events, metrics and stacks of the server, and facts of this machine. Neither
-data nor secrets are in it. Names of volumes, users and machines, and
-addresses, are replaced by others, the same everywhere, unless --names is
-given. Look into it before you send it to anybody.`,
+		Long: `Collect diagnostics in one .tar.gz file: the server's status, settings, events,
+metrics and stack traces, and facts about this machine. It contains no user data
+and no secrets. Addresses and the names of volumes, users and machines are
+replaced with consistent pseudonyms unless you pass --names. Review the file
+before you share it.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path := "atoll-support-" + time.Now().Format("20060102-150405") + ".tar.gz"
@@ -47,7 +48,7 @@ given. Look into it before you send it to anybody.`,
 				path = args[0]
 			}
 			b := &bundle{at: time.Now()}
-			ctx, cancel := context.WithTimeout(cmd.Context(), a.timeout)
+			ctx, cancel := context.WithTimeout(cmd.Context(), a.Timeout)
 			defer cancel()
 			a.collect(ctx, b)
 			if !names {
@@ -56,11 +57,11 @@ given. Look into it before you send it to anybody.`,
 			if err := b.save(path); err != nil {
 				return err
 			}
-			a.hint("%s: %s", path, count(len(b.files), "file"))
+			a.Hint("%s: %s", path, count(len(b.files), "file"))
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&names, "names", false, "leave names and addresses as they are")
+	cmd.Flags().BoolVar(&names, "names", false, "keep the real names and addresses")
 	return cmd
 }
 
@@ -107,7 +108,7 @@ func (a *App) collect(ctx context.Context, b *bundle) {
 	if name, err := os.Hostname(); err == nil {
 		b.secret("host", name)
 	}
-	c, err := a.dial()
+	c, err := a.Dial()
 	if err != nil {
 		b.add("server", nil, err)
 		return
@@ -135,6 +136,12 @@ func (a *App) collect(ctx context.Context, b *bundle) {
 		b.secret("volume", v.Name, v.Description)
 		b.secret("user", v.Owner)
 	}
+	for _, kind := range []string{"fs", "db"} { // problems, events and metrics name them
+		media, _ := c.Volumes.ListVolumes(ctx, connect.NewRequest(&atollv1.ListVolumesRequest{Kind: kind, Limit: 1000}))
+		for _, v := range msgOf(media).GetVolumes() {
+			b.secret("volume", v.Name)
+		}
+	}
 	users, err := c.Users.ListUsers(ctx, connect.NewRequest(&atollv1.ListUsersRequest{}))
 	for _, u := range msgOf(users).GetUsers() {
 		b.secret("user", u.Name)
@@ -155,7 +162,7 @@ func (a *App) collectEvents(ctx context.Context, c *api.Client, b *bundle) {
 	if err == nil {
 		defer in.Close()
 		for in.Receive() {
-			line, err := plainJSON(in.Msg())
+			line, err := client.PlainJSON(in.Msg())
 			if err == nil {
 				text.Write(append(line, '\n'))
 			}
@@ -178,7 +185,7 @@ func msgOf[T any](r *connect.Response[T]) *T {
 func (b *bundle) message(name string, m proto.Message, err error) {
 	var text []byte
 	if err == nil {
-		text, err = plainJSON(m)
+		text, err = client.PlainJSON(m)
 	}
 	b.add(name, text, err)
 }
@@ -253,7 +260,7 @@ func replaceWords(text []byte, pairs []string) []byte {
 func (b *bundle) save(path string) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if errors.Is(err, os.ErrExist) {
-		return fmt.Errorf("%s is there already: %w", path, atoll.ErrExist)
+		return fmt.Errorf("%s already exists: %w", path, atoll.ErrExist)
 	}
 	if err != nil {
 		return fmt.Errorf("%v: %w", err, atoll.ErrInvalid)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // topCommand is "atoll top".
@@ -23,15 +24,14 @@ func (a *App) topCommand() *cobra.Command {
 	var rounds int
 	cmd := &cobra.Command{
 		Use:     "top",
-		Short:   "Watch what volumes and nodes do, busiest first",
+		Short:   "Show live I/O of volumes and nodes, busiest first",
 		GroupID: "look",
-		Long: `Watch what volumes and nodes do just now: one screen, the busiest volumes
-first. Ctrl-C ends it. Without a terminal, or with -o jsonl, it writes one
-picture after another.`,
+		Long: `Show the current I/O of volumes and nodes, busiest volumes first, until Ctrl-C.
+Without a terminal, or with -o jsonl, samples are printed one after another.`,
 		Args:    cobra.NoArgs,
 		Example: "  atoll top\n  atoll top -n 1\n  atoll top -o jsonl | jq .volumes[0]",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				return a.watch(ctx, c, every, rounds, func(before, now *atollv1.GetLoadResponse) error {
 					p := rates(before, now)
 					if st, err := c.Cluster.GetStatus(ctx, connect.NewRequest(&atollv1.GetStatusRequest{})); err == nil {
@@ -47,8 +47,8 @@ picture after another.`,
 }
 
 func watchFlags(cmd *cobra.Command, every *time.Duration, rounds *int) {
-	cmd.Flags().DurationVar(every, "every", 2*time.Second, "time between pictures, over which rates are reckoned")
-	cmd.Flags().IntVarP(rounds, "rounds", "n", 0, "end after so many pictures; 0 for none")
+	cmd.Flags().DurationVar(every, "every", 2*time.Second, "time between samples, over which rates are computed")
+	cmd.Flags().IntVarP(rounds, "rounds", "n", 0, "exit after this many samples; 0 for no limit")
 }
 
 // picture is what top shows: rates over an interval.
@@ -83,10 +83,10 @@ type nodeRate struct {
 // watch looks at what all media do again and again, and calls show with each two looks.
 func (a *App) watch(ctx context.Context, c *api.Client, every time.Duration, rounds int, show func(before, now *atollv1.GetLoadResponse) error) error {
 	if every < 100*time.Millisecond {
-		return usagef("interval %s: want at least 100ms", every)
+		return client.Usagef("interval %s: want at least 100ms", every)
 	}
 	look := func() (*atollv1.GetLoadResponse, error) {
-		ctx, cancel := context.WithTimeout(ctx, a.timeout)
+		ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 		defer cancel()
 		r, err := c.Members.GetLoad(ctx, connect.NewRequest(&atollv1.GetLoadRequest{}))
 		if err != nil {
@@ -157,8 +157,8 @@ func rates(before, now *atollv1.GetLoadResponse) picture {
 // showScreen shows a picture, on a terminal in the place of the last; text draws it in so
 // many lines.
 func (a *App) showScreen(p any, text func(lines int) string) error {
-	if a.output != "table" {
-		return a.plain(p)
+	if a.Output != "table" {
+		return a.Plain(p)
 	}
 	lines := 1 << 30
 	if f, ok := a.Out.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
@@ -181,18 +181,18 @@ func (p *picture) text(lines int) string {
 		ops, bytes = ops+int64(v.Reads+v.Writes), bytes+v.ReadBytes+v.WrittenBytes
 	}
 	out := []string{
-		fmt.Sprintf("%s  %s  %d volumes open  %d nodes  %d op/s  %s/s", p.Time.Local().Format(time.TimeOnly), strings.ToUpper(p.Health), len(p.Volumes), len(p.Nodes), ops, FormatSize(bytes)),
+		fmt.Sprintf("%s  %s  %d volumes open  %d nodes  %d op/s  %s/s", p.Time.Local().Format(time.TimeOnly), strings.ToUpper(p.Health), len(p.Volumes), len(p.Nodes), ops, client.FormatSize(bytes)),
 		"",
 		fmt.Sprintf("%-26s %-12s %8s %8s %9s %9s", "VOLUME", "SERVER", "READ/S", "WRITE/S", "READ B/S", "WRITE B/S"),
 	}
 	room := max(lines-len(out)-2, 2) // for rows
 	nodes := min(len(p.Nodes), max(room/3, room-len(p.Volumes), 1))
 	for _, v := range p.Volumes[:min(len(p.Volumes), room-nodes)] {
-		out = append(out, fmt.Sprintf("%-26s %-12s %8.0f %8.0f %9s %9s", clip(v.Name, 26), clip(v.Server, 12), v.Reads, v.Writes, FormatSize(v.ReadBytes), FormatSize(v.WrittenBytes)))
+		out = append(out, fmt.Sprintf("%-26s %-12s %8.0f %8.0f %9s %9s", clip(v.Name, 26), clip(v.Server, 12), v.Reads, v.Writes, client.FormatSize(v.ReadBytes), client.FormatSize(v.WrittenBytes)))
 	}
 	out = append(out, "", fmt.Sprintf("%-5s %-20s %-10s %5s %9s %9s %6s %9s", "NODE", "HOST", "STATE", "USED", "FREE", "SEGMENTS", "OPEN", "WRITE P99"))
 	for _, n := range p.Nodes[:nodes] {
-		out = append(out, fmt.Sprintf("%-5d %-20s %-10s %4.0f%% %9s %9d %6d %9s", n.ID, clip(n.Host, 20), clip(n.Condition, 10), n.Used*100, FormatSize(n.Free), n.Segments, n.Open, n.P99.Round(10*time.Microsecond)))
+		out = append(out, fmt.Sprintf("%-5d %-20s %-10s %4.0f%% %9s %9d %6d %9s", n.ID, clip(n.Host, 20), clip(n.Condition, 10), n.Used*100, client.FormatSize(n.Free), n.Segments, n.Open, n.P99.Round(10*time.Microsecond)))
 	}
 	return strings.Join(out, "\n") + "\n"
 }

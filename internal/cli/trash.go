@@ -13,10 +13,11 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 func (a *App) volumeTrash() *cobra.Command {
-	cmd := &cobra.Command{Use: "trash", Short: "Look at removed volumes, get them back, remove them for good"}
+	cmd := &cobra.Command{Use: "trash", Short: "List, restore and permanently delete removed volumes"}
 	cmd.AddCommand(a.trashMove(), a.trashList(), a.trashRestore(), a.trashRemove(), a.trashPurge())
 	return cmd
 }
@@ -33,7 +34,7 @@ func (a *App) trashMove() *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req := &atollv1.MoveToTrashRequest{}
 			if expires != "" {
-				t, err := parseExpiry(expires, time.Now())
+				t, err := ParseExpiry(expires, time.Now())
 				if err != nil {
 					return err
 				}
@@ -44,9 +45,9 @@ func (a *App) trashMove() *cobra.Command {
 					req.Name = volumeName(name)
 					r, err := c.Trash.MoveToTrash(ctx, connect.NewRequest(req))
 					if err != nil {
-						return a.didYouMean(ctx, c, name, err)
+						return a.DidYouMean(ctx, c, name, err)
 					}
-					if err := a.show(r.Msg, func() { a.moved(req.Name, r.Msg.Id, r.Msg.Expires) }); err != nil {
+					if err := a.Show(r.Msg, func() { a.moved(req.Name, r.Msg.Id, r.Msg.Expires) }); err != nil {
 						return err
 					}
 				}
@@ -54,7 +55,7 @@ func (a *App) trashMove() *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().StringVar(&expires, "expires-at", "", "when it may be removed for good: a date, or how long from now")
+	cmd.Flags().StringVar(&expires, "expires-at", "", "when it may be deleted permanently: a date, or a duration from now")
 	return cmd
 }
 
@@ -65,11 +66,11 @@ func (a *App) moved(name, id string, expires *timestamppb.Timestamp) {
 		until = ", kept until " + expires.AsTime().Local().Format("2006-01-02 15:04")
 	}
 	fmt.Fprintf(a.Out, "%s is in the trash%s\n", name, until)
-	a.hint("undo with: atoll trash restore %s", id)
+	a.Hint("undo with: atoll trash restore %s", id)
 }
 
-// listTrash fetches what is in the trash.
-func listTrash(ctx context.Context, c *api.Client) ([]*atollv1.TrashEntry, error) {
+// ListTrash fetches what is in the trash.
+func ListTrash(ctx context.Context, c *api.Client) ([]*atollv1.TrashEntry, error) {
 	var all []*atollv1.TrashEntry
 	for after := ""; ; {
 		r, err := c.Trash.ListTrash(ctx, connect.NewRequest(&atollv1.ListTrashRequest{After: after}))
@@ -87,28 +88,28 @@ func (a *App) trashList() *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls",
 		Aliases: []string{"list"},
-		Short:   "List what is in the trash",
+		Short:   "List the contents of the trash",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				all, err := listTrash(ctx, c)
+				all, err := ListTrash(ctx, c)
 				if err != nil {
 					return err
 				}
-				return showList(a, &atollv1.ListTrashResponse{Entries: all}, all, func() {
+				return client.ShowList(&a.App, &atollv1.ListTrashResponse{Entries: all}, all, func() {
 					rows := make([][]string, 0, len(all))
 					for _, e := range all {
 						size := "-"
 						if e.Kind == "volume" {
-							size = a.size(e.SizeBytes)
+							size = a.Size(e.SizeBytes)
 						}
 						rows = append(rows, []string{shortID(e.Id, all), e.Kind, size, shortTime(e.Removed.AsTime()), expiry(e.Expires), e.Path})
 					}
 					if len(rows) == 0 {
-						a.hint("the trash is empty")
+						a.Hint("the trash is empty")
 						return
 					}
-					a.table([]string{"ID", "KIND", ">SIZE", "REMOVED", "EXPIRES", "NAME"}, rows)
+					a.Table([]string{"ID", "KIND", ">SIZE", "REMOVED", "EXPIRES", "NAME"}, rows)
 				})
 			})
 		},
@@ -133,10 +134,10 @@ func shortID(id string, all []*atollv1.TrashEntry) string {
 	return id[:n]
 }
 
-// findTrash finds the entry that a user means: by id, the beginning of one, or
+// FindTrash finds the entry that a user means: by id, the beginning of one, or
 // the name it had, of which the newest counts.
-func findTrash(ctx context.Context, c *api.Client, word string) (*atollv1.TrashEntry, error) {
-	all, err := listTrash(ctx, c)
+func FindTrash(ctx context.Context, c *api.Client, word string) (*atollv1.TrashEntry, error) {
+	all, err := ListTrash(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -159,9 +160,9 @@ func findTrash(ctx context.Context, c *api.Client, word string) (*atollv1.TrashE
 	case matches == 1:
 		return byID, nil
 	case matches > 1:
-		return nil, usagef("%q is the beginning of %d ids", word, matches)
+		return nil, client.Usagef("%q is a prefix of %d IDs", word, matches)
 	}
-	return nil, api.WithHint(fmt.Errorf("%q in the trash: %w", word, atoll.ErrNotExist), `"atoll trash ls" lists what is there`)
+	return nil, api.WithHint(fmt.Errorf("%q in the trash: %w", word, atoll.ErrNotExist), `"atoll trash ls" lists the trash`)
 }
 
 func (a *App) trashRestore() *cobra.Command {
@@ -169,13 +170,13 @@ func (a *App) trashRestore() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "restore ID|NAME",
 		Aliases:           []string{"undelete"},
-		Short:             "Get a volume back from the trash",
+		Short:             "Restore a volume from the trash",
 		Example:           "  atoll volume trash restore disk1\n  atoll volume trash restore 3f9a01c2 --image disk1-old",
 		Args:              exactArgs(1, "an id or a name"),
 		ValidArgsFunction: a.completeTrash,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				e, err := findTrash(ctx, c, args[0])
+				e, err := FindTrash(ctx, c, args[0])
 				if err != nil {
 					return err
 				}
@@ -183,11 +184,11 @@ func (a *App) trashRestore() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return a.show(r.Msg, func() { fmt.Fprintf(a.Out, "%s is back\n", r.Msg.Path) })
+				return a.Show(r.Msg, func() { fmt.Fprintf(a.Out, "restored %s\n", r.Msg.Path) })
 			})
 		},
 	}
-	cmd.Flags().StringVar(&as, "image", "", "another name for it")
+	cmd.Flags().StringVar(&as, "image", "", "restore under this name")
 	return cmd
 }
 
@@ -196,19 +197,19 @@ func (a *App) trashRemove() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "rm ID|NAME...",
 		Aliases:           []string{"remove"},
-		Short:             "Remove volumes in the trash for good",
+		Short:             "Permanently delete volumes in the trash",
 		Example:           "  atoll volume trash rm 3f9a01c2 --yes",
 		Args:              someArgs("an id or a name"),
 		ValidArgsFunction: a.completeTrash,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				for _, word := range args {
-					e, err := findTrash(ctx, c, word)
+					e, err := FindTrash(ctx, c, word)
 					if err != nil {
 						return err
 					}
 					if !yes {
-						ok, err := a.confirm("remove %s (%s) for good?", e.Path, a.size(e.SizeBytes))
+						ok, err := a.confirm("permanently delete %s (%s)?", e.Path, a.Size(e.SizeBytes))
 						if err != nil || !ok {
 							return err
 						}
@@ -221,7 +222,7 @@ func (a *App) trashRemove() *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	return cmd
 }
 
@@ -230,15 +231,15 @@ func (a *App) purge(ctx context.Context, c *api.Client, req *atollv1.PurgeTrashR
 	if err != nil {
 		return err
 	}
-	return a.show(r.Msg, func() {
+	return a.Show(r.Msg, func() {
 		if what == "" {
 			what = count(int(r.Msg.Removed), "volume")
 		}
 		room := ""
 		if r.Msg.Bytes > 0 {
-			room = fmt.Sprintf(" (%s in each copy)", a.size(r.Msg.Bytes))
+			room = fmt.Sprintf(" (%s per replica)", a.Size(r.Msg.Bytes))
 		}
-		fmt.Fprintf(a.Out, "removed %s for good%s\n", what, room)
+		fmt.Fprintf(a.Out, "permanently removed %s%s\n", what, room)
 	})
 }
 
@@ -247,13 +248,13 @@ func (a *App) trashPurge() *cobra.Command {
 	var all, yes bool
 	cmd := &cobra.Command{
 		Use:     "purge",
-		Short:   "Remove for good what has expired, or with --all everything",
+		Short:   "Permanently delete expired volumes, or with --all everything",
 		Example: "  atoll volume trash purge\n  atoll volume trash purge --expired-before 7d\n  atoll volume trash purge --all --yes",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			req := &atollv1.PurgeTrashRequest{All: all, ExpiredBefore: timestamppb.Now()}
 			if before != "" {
-				t, err := parseExpiry(before, time.Now())
+				t, err := ParseExpiry(before, time.Now())
 				if err != nil {
 					return err
 				}
@@ -263,7 +264,7 @@ func (a *App) trashPurge() *cobra.Command {
 				req.ExpiredBefore = nil
 			}
 			if (all || before != "") && !yes {
-				ok, err := a.confirm("remove volumes in the trash for good?")
+				ok, err := a.confirm("permanently delete volumes in the trash?")
 				if err != nil || !ok {
 					return err
 				}
@@ -271,8 +272,8 @@ func (a *App) trashPurge() *cobra.Command {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error { return a.purge(ctx, c, req, "") })
 		},
 	}
-	cmd.Flags().StringVar(&before, "expired-before", "", "what expires before a date, or within a time from now")
+	cmd.Flags().StringVar(&before, "expired-before", "", "delete what expires before this date, or within this duration from now")
 	cmd.Flags().BoolVar(&all, "all", false, "everything")
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	return cmd
 }

@@ -12,10 +12,11 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
-// kindDir is a directory among the entries of the tree.
-const kindDir = "dir"
+// KindDir is a directory among the entries of the tree.
+const KindDir = "dir"
 
 // treeCommands are those of the tree of directories and volumes.
 func (a *App) treeCommands() []*cobra.Command {
@@ -23,7 +24,7 @@ func (a *App) treeCommands() []*cobra.Command {
 	for _, c := range cmds {
 		c.GroupID, c.ValidArgsFunction = "use", a.completeArgs
 	}
-	dir := &cobra.Command{Use: "dir", Short: "Make and remove directories", GroupID: "use"}
+	dir := &cobra.Command{Use: "dir", Short: "Create and remove directories", GroupID: "use"}
 	list, mk, rm := a.treeList(), a.treeMake(), a.treeRemove()
 	mk.Use, mk.Aliases = "mk PATH...", []string{"create", "mkdir"}
 	rm.Use, rm.Aliases = "rm PATH...", []string{"remove", "rmdir"}
@@ -50,20 +51,20 @@ func (a *App) treeList() *cobra.Command {
 				path = cleanPath(args[0])
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				all, err := listTree(ctx, c, path, recursive)
+				all, err := ListTree(ctx, c, path, recursive)
 				if err != nil {
 					return err
 				}
-				return showList(a, &atollv1.ListDirectoryResponse{Entries: all}, all, func() { a.printTree(path, recursive, all) })
+				return client.ShowList(&a.App, &atollv1.ListDirectoryResponse{Entries: all}, all, func() { a.printTree(path, recursive, all) })
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&recursive, "recursive", "r", false, "also what is in directories below")
+	cmd.Flags().BoolVarP(&recursive, "recursive", "r", false, "list subdirectories recursively")
 	return cmd
 }
 
-// listTree lists a directory, and with deep those below it.
-func listTree(ctx context.Context, c *api.Client, path string, deep bool) ([]*atollv1.Entry, error) {
+// ListTree lists a directory, and with deep those below it.
+func ListTree(ctx context.Context, c *api.Client, path string, deep bool) ([]*atollv1.Entry, error) {
 	var all []*atollv1.Entry
 	for after := ""; ; {
 		r, err := c.Names.ListDirectory(ctx, connect.NewRequest(&atollv1.ListDirectoryRequest{Path: path, After: after}))
@@ -72,8 +73,8 @@ func listTree(ctx context.Context, c *api.Client, path string, deep bool) ([]*at
 		}
 		for _, e := range r.Msg.Entries {
 			all = append(all, e)
-			if deep && e.Kind == kindDir {
-				below, err := listTree(ctx, c, e.Path, deep)
+			if deep && e.Kind == KindDir {
+				below, err := ListTree(ctx, c, e.Path, deep)
 				if err != nil {
 					return nil, err
 				}
@@ -88,17 +89,20 @@ func listTree(ctx context.Context, c *api.Client, path string, deep bool) ([]*at
 
 func (a *App) printTree(path string, recursive bool, all []*atollv1.Entry) {
 	if len(all) == 0 {
-		a.hint("nothing is there")
+		a.Hint("no such file or directory")
 		return
 	}
 	rows := make([][]string, 0, len(all))
 	for _, e := range all {
-		name, size, use := e.Path, a.size(e.SizeBytes), ""
+		name, size, use := e.Path, a.Size(e.SizeBytes), ""
 		if !recursive {
 			name = strings.TrimPrefix(strings.TrimPrefix(name, path), "/")
 		}
-		if e.Kind == kindDir {
+		if e.Kind == KindDir {
 			name, size = name+"/", "-"
+		}
+		if e.Kind == kindFS.word || e.Kind == kindDB.word { // they grow as needed
+			size = "-"
 		}
 		if e.InUse {
 			use = "open"
@@ -109,7 +113,7 @@ func (a *App) printTree(path string, recursive bool, all []*atollv1.Entry) {
 		}
 		rows = append(rows, []string{e.Kind, owner, size, shortTime(e.Created.AsTime()), use, name})
 	}
-	a.table([]string{"KIND", "OWNER", ">SIZE", "CREATED", "USE", "NAME"}, rows)
+	a.Table([]string{"KIND", "OWNER", ">SIZE", "CREATED", "USE", "NAME"}, rows)
 }
 
 func (a *App) treeMake() *cobra.Command {
@@ -117,7 +121,7 @@ func (a *App) treeMake() *cobra.Command {
 	var parents bool
 	cmd := &cobra.Command{
 		Use:     "mkdir PATH...",
-		Short:   "Make directories",
+		Short:   "Create directories",
 		Example: "  atoll mkdir projects\n  atoll mkdir -P projects/2026/mail",
 		Args:    someArgs("a path"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -126,16 +130,16 @@ func (a *App) treeMake() *cobra.Command {
 				req.Path = path
 				r, err := c.Names.MakeDirectory(ctx, connect.NewRequest(&req))
 				if errors.Is(err, atoll.ErrNotExist) && !parents {
-					err = api.WithHint(err, "--parents (-P) also makes the directories above")
+					err = api.WithHint(err, "--parents (-P) also creates the parent directories")
 				}
 				if err != nil {
 					return err
 				}
-				return a.show(r.Msg, func() { fmt.Fprintf(a.Out, "%s/\n", r.Msg.Path) })
+				return a.Show(r.Msg, func() { fmt.Fprintf(a.Out, "%s/\n", r.Msg.Path) })
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&parents, "parents", "P", false, "also directories above, and no error if it is there")
+	cmd.Flags().BoolVarP(&parents, "parents", "P", false, "create parent directories; no error if the directory exists")
 	cmd.Flags().StringVar(&req.Owner, "owner", "", "owner (default: you)")
 	return cmd
 }
@@ -171,25 +175,25 @@ func (a *App) treeMove() *cobra.Command {
 	var replace bool
 	cmd := &cobra.Command{
 		Use:     "mv PATH NEW",
-		Short:   "Give a volume or directory another name",
+		Short:   "Rename or move a medium or directory",
 		Example: "  atoll mv disk1 archive/disk1",
 		Args:    exactArgs(2, "a path and the new path"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.rename(cmd, cleanPath(args[0]), cleanPath(args[1]), replace)
 		},
 	}
-	cmd.Flags().BoolVar(&replace, "replace", false, "move a volume of the new name to the trash")
+	cmd.Flags().BoolVar(&replace, "replace", false, "if the new name exists, move that volume to the trash")
 	return cmd
 }
 
 func (a *App) treeOwner() *cobra.Command {
 	return &cobra.Command{
 		Use:     "chown USER PATH...",
-		Short:   "Give volumes and directories another owner",
+		Short:   "Change the owner of media and directories",
 		Example: "  atoll chown alice projects/mail",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) < 2 {
-				return usagef("want a user and at least one path")
+				return client.Usagef("want a user and at least one path")
 			}
 			return nil
 		},
@@ -197,9 +201,9 @@ func (a *App) treeOwner() *cobra.Command {
 			return a.eachPath(cmd, args[1:], func(ctx context.Context, c *api.Client, path string) error {
 				r, err := c.Names.ChangeOwner(ctx, connect.NewRequest(&atollv1.ChangeOwnerRequest{Path: path, Owner: args[0]}))
 				if err != nil {
-					return a.didYouMean(ctx, c, path, err)
+					return a.DidYouMean(ctx, c, path, err)
 				}
-				return a.show(r.Msg, func() { fmt.Fprintf(a.Out, "%s belongs to %s\n", r.Msg.Path, r.Msg.Owner) })
+				return a.Show(r.Msg, func() { fmt.Fprintf(a.Out, "%s belongs to %s\n", r.Msg.Path, r.Msg.Owner) })
 			})
 		},
 	}

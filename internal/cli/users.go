@@ -19,10 +19,11 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 func (a *App) userCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "user", Short: "Manage users: the owners of volumes", GroupID: "use"}
+	cmd := &cobra.Command{Use: "user", Short: "Manage users", GroupID: "use"}
 	cmd.AddCommand(a.userAdd(), a.userList(), a.userPassword(), a.userQuota(), a.userCertificate(), a.userRemove())
 	return cmd
 }
@@ -33,9 +34,9 @@ func (a *App) userAdd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add NAME",
 		Short: "Add a user",
-		Long: `Add a user. The password is asked for, or read from standard input's first line.
-A strict user must prove the password in every call; of others it is asked only
-where their own clients send it.`,
+		Long: `Add a user. The password is prompted for, or read from the first line of
+standard input. A strict user must authenticate in every call. For other users,
+the password is checked only when their client sends one.`,
 		Example: "  atoll user add alice\n  echo \"$SECRET\" | atoll user add backup --strict",
 		Args:    exactArgs(1, "a name"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -50,13 +51,13 @@ where their own clients send it.`,
 				if err != nil {
 					return err
 				}
-				return a.show(r.Msg, func() { fmt.Fprintf(a.Out, "user %s added\n", r.Msg.Name) })
+				return a.Show(r.Msg, func() { fmt.Fprintf(a.Out, "user %s added\n", r.Msg.Name) })
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&req.Strict, "strict", false, "every call under this name must prove the password")
-	cmd.Flags().BoolVar(&req.Admin, "admin", false, "may do anything to anything, as root")
-	cmd.Flags().BoolVar(&none, "no-password", false, "the user has no password")
+	cmd.Flags().BoolVar(&req.Strict, "strict", false, "require the password in every call by this user")
+	cmd.Flags().BoolVar(&req.Admin, "admin", false, "grant the same permissions as root")
+	cmd.Flags().BoolVar(&none, "no-password", false, "create the user without a password")
 	return cmd
 }
 
@@ -66,7 +67,7 @@ func (a *App) askPassword(what string) (string, error) {
 	if !ok || !term.IsTerminal(int(in.Fd())) {
 		line, err := bufio.NewReader(a.In).ReadString('\n')
 		if line = strings.TrimRight(line, "\r\n"); line == "" {
-			return "", usagef("%s: nothing on standard input: %v", what, err)
+			return "", client.Usagef("%s: nothing on standard input: %v", what, err)
 		}
 		if err != nil && !errors.Is(err, io.EOF) {
 			return "", fmt.Errorf("read password: %w", err)
@@ -84,10 +85,10 @@ func (a *App) askPassword(what string) (string, error) {
 		words[i] = string(b)
 	}
 	if words[0] != words[1] {
-		return "", fmt.Errorf("%s: the two differ: %w", what, atoll.ErrInvalid)
+		return "", fmt.Errorf("%s: the passwords do not match: %w", what, atoll.ErrInvalid)
 	}
 	if words[0] == "" {
-		return "", fmt.Errorf("%s: it is empty: %w", what, atoll.ErrInvalid)
+		return "", fmt.Errorf("%s: the password is empty: %w", what, atoll.ErrInvalid)
 	}
 	return words[0], nil
 }
@@ -104,16 +105,16 @@ func (a *App) userList() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return showList(a, r.Msg, r.Msg.Users, func() {
+				return client.ShowList(&a.App, r.Msg, r.Msg.Users, func() {
 					rows := make([][]string, 0, len(r.Msg.Users))
 					for _, u := range r.Msg.Users {
 						quota := "-"
 						if u.QuotaBytes > 0 {
-							quota = a.size(u.QuotaBytes)
+							quota = a.Size(u.QuotaBytes)
 						}
-						rows = append(rows, []string{u.Name, yesNo(u.HasPassword), yesNo(u.Strict), yesNo(u.Admin), a.size(u.UsedBytes), quota, shortTime(u.Created.AsTime())})
+						rows = append(rows, []string{u.Name, yesNo(u.HasPassword), yesNo(u.Strict), yesNo(u.Admin), a.Size(u.UsedBytes), quota, shortTime(u.Created.AsTime())})
 					}
-					a.table([]string{"NAME", "PASSWORD", "STRICT", "ADMIN", ">USED", ">QUOTA", "CREATED"}, rows)
+					a.Table([]string{"NAME", "PASSWORD", "STRICT", "ADMIN", ">USED", ">QUOTA", "CREATED"}, rows)
 				})
 			})
 		},
@@ -159,13 +160,13 @@ func (a *App) userPassword() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.show(r.Msg, func() { fmt.Fprintf(a.Out, "user %s changed\n", r.Msg.Name) })
+			return a.Show(r.Msg, func() { fmt.Fprintf(a.Out, "user %s changed\n", r.Msg.Name) })
 		})
 	}
-	cmd.Flags().BoolVar(&strict, "strict", false, "every call under this name must prove the password")
-	cmd.Flags().BoolVar(&admin, "admin", false, "may do anything to anything, as root")
+	cmd.Flags().BoolVar(&strict, "strict", false, "require the password in every call by this user")
+	cmd.Flags().BoolVar(&admin, "admin", false, "grant the same permissions as root")
 	cmd.Flags().BoolVar(&keep, "keep", false, "keep the password")
-	cmd.Flags().BoolVar(&none, "no-password", false, "take the password away")
+	cmd.Flags().BoolVar(&none, "no-password", false, "remove the password")
 	return cmd
 }
 
@@ -175,10 +176,10 @@ func (a *App) userCertificate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "certificate NAME",
 		Aliases: []string{"cert"},
-		Short:   "Make a certificate for a user's programs, for NBD over TLS",
-		Long: `Make a key and a certificate. With them the user's programs may use over NBD, from any
-machine, the volumes that the user owns. The files are named as libnbd, nbdkit and
-QEMU look for them.`,
+		Short:   "Issue a client certificate for NBD over TLS",
+		Long: `Issue a private key and client certificate. With them, a user can access their
+own volumes over NBD from any machine. The files have the names that libnbd,
+nbdkit and QEMU expect.`,
 		Example: `  atoll user certificate alice
   nbdcopy "nbds://storage1/mail?tls-certificates=$PWD/alice-keys" mail.img`,
 		Args: exactArgs(1, "a name"),
@@ -198,14 +199,14 @@ QEMU look for them.`,
 					return err
 				}
 				r.Msg.Key = "" // it is in its file and nowhere else
-				return a.show(r.Msg, func() {
-					fmt.Fprintf(a.Out, "%s: certificate of %s until %s\n", dir, args[0], r.Msg.Expires.AsTime().Format(time.DateOnly))
+				return a.Show(r.Msg, func() {
+					fmt.Fprintf(a.Out, "%s: certificate for %s, valid until %s\n", dir, args[0], r.Msg.Expires.AsTime().Format(time.DateOnly))
 				})
 			})
 		},
 	}
-	cmd.Flags().StringVar(&dir, "dir", "", "directory to make for the files (default: NAME-keys)")
-	cmd.Flags().IntVar(&days, "days", 365, "how long it is valid, at most five years")
+	cmd.Flags().StringVar(&dir, "dir", "", "directory to create for the files (default: NAME-keys)")
+	cmd.Flags().IntVar(&days, "days", 365, "validity period, at most five years")
 	return cmd
 }
 
@@ -213,7 +214,7 @@ QEMU look for them.`,
 func saveKeys(dir string, r *atollv1.CertifyUserResponse) error {
 	err := os.Mkdir(dir, 0o700)
 	if err != nil {
-		return fmt.Errorf("make directory for the certificate: %v: %w", err, atoll.ErrInvalid)
+		return fmt.Errorf("create directory for the certificate: %v: %w", err, atoll.ErrInvalid)
 	}
 	for _, f := range [][2]string{{"ca-cert.pem", r.Ca}, {"client-cert.pem", r.Certificate}, {"client-key.pem", r.Key}} {
 		if err = os.WriteFile(filepath.Join(dir, f[0]), []byte(f[1]), 0o600); err != nil {
@@ -227,7 +228,7 @@ func (a *App) userRemove() *cobra.Command {
 	return &cobra.Command{
 		Use:     "rm NAME",
 		Aliases: []string{"remove"},
-		Short:   "Remove a user; what it owns stays",
+		Short:   "Remove a user, keeping the media that the user owns",
 		Args:    exactArgs(1, "a name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
@@ -235,14 +236,14 @@ func (a *App) userRemove() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return a.show(r.Msg, func() { fmt.Fprintf(a.Out, "user %s removed\n", args[0]) })
+				return a.Show(r.Msg, func() { fmt.Fprintf(a.Out, "user %s removed\n", args[0]) })
 			})
 		},
 	}
 }
 
 func (a *App) taskCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "task", Short: "Look at long work in the background", GroupID: "look"}
+	cmd := &cobra.Command{Use: "task", Short: "List and cancel background tasks", GroupID: "look"}
 	var all bool
 	list := &cobra.Command{
 		Use:     "ls",
@@ -255,14 +256,14 @@ func (a *App) taskCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return showList(a, r.Msg, r.Msg.Tasks, func() { a.printTasks(r.Msg.Tasks) })
+				return client.ShowList(&a.App, r.Msg, r.Msg.Tasks, func() { a.printTasks(r.Msg.Tasks) })
 			})
 		},
 	}
-	list.Flags().BoolVar(&all, "all", false, "also those that have ended")
+	list.Flags().BoolVar(&all, "all", false, "include finished tasks")
 	cancel := &cobra.Command{
 		Use:   "cancel ID",
-		Short: "Stop a task",
+		Short: "Cancel a task",
 		Args:  exactArgs(1, "a task's id"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
@@ -270,7 +271,7 @@ func (a *App) taskCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return a.show(r.Msg, func() { fmt.Fprintf(a.Out, "%s: %s\n", r.Msg.What, r.Msg.State) })
+				return a.Show(r.Msg, func() { fmt.Fprintf(a.Out, "%s: %s\n", r.Msg.What, r.Msg.State) })
 			})
 		},
 	}
@@ -280,7 +281,7 @@ func (a *App) taskCommand() *cobra.Command {
 
 func (a *App) printTasks(tasks []*atollv1.Task) {
 	if len(tasks) == 0 {
-		a.hint("no tasks")
+		a.Hint("no tasks")
 		return
 	}
 	rows := make([][]string, 0, len(tasks))
@@ -293,7 +294,7 @@ func (a *App) printTasks(tasks []*atollv1.Task) {
 		if t.Error != "" {
 			what += ": " + t.Error
 		}
-		rows = append(rows, []string{t.Id, t.State, done, ago(t.Started.AsTime()), what})
+		rows = append(rows, []string{t.Id, t.State, done, client.Ago(t.Started.AsTime()), what})
 	}
 	a.clippedTable([]string{"ID", "STATE", ">DONE", ">AGE", "WHAT"}, rows)
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"strings"
@@ -12,17 +13,18 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // snapCommand is "atoll snap", the same as "atoll volume snap".
 func (a *App) snapCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "snap", Aliases: []string{"snapshot"}, Short: "Make and use versions of volumes", GroupID: "use"}
+	cmd := &cobra.Command{Use: "snap", Aliases: []string{"snapshot"}, Short: "Manage versions (snapshots) of volumes", GroupID: "use"}
 	a.addSnapVerbs(cmd)
 	return cmd
 }
 
 func (a *App) volumeSnap() *cobra.Command {
-	cmd := &cobra.Command{Use: "snap", Aliases: []string{"snapshot"}, Short: "Make and use versions, under rbd's names"}
+	cmd := &cobra.Command{Use: "snap", Aliases: []string{"snapshot"}, Short: "Manage versions (snapshots), with rbd's command names"}
 	a.addSnapVerbs(cmd)
 	return cmd
 }
@@ -39,68 +41,87 @@ func (a *App) addSnapVerbs(cmd *cobra.Command) {
 // volumeBackup is "atoll volume backup".
 func (a *App) volumeBackup() *cobra.Command {
 	var req atollv1.CreateVersionRequest
+	var freeze bool
 	cmd := &cobra.Command{
 		Use:   "backup NAME[@NEW]...",
-		Short: "Record the present state as a version",
-		Long: `Record the present state of a volume as a version (a snapshot), without copying
-anything and while it is in use. A version has a number, and a name if you give
-it one. Several volumes are recorded at one and the same point.
+		Short: "Take a snapshot (a version) of the current state",
+		Long: `Take a snapshot of a volume while it is in use. The snapshot, called a version,
+copies no data and is stored in the same cluster. It has a number and an
+optional name. If you name several volumes, all are captured at the same point
+in time.
 
-The version is durable when backup returns. In a guest's file system, flush or
-freeze first what the guest has only in memory.`,
+The version is durable when the command returns. Data that a guest holds only in
+memory is not included: flush or freeze its file system first.`,
 		Example: "  atoll volume backup disk1 -m \"before the upgrade\"\n  atoll volume backup disk1@monday\n  atoll volume backup data logs --name nightly",
 		Args:    someArgs("the name of at least one volume"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.backup(cmd, args, &req)
+			return a.backup(cmd, args, &req, freeze)
 		},
 	}
 	cmd.Flags().StringVar(&req.Name, "name", "", "name of the version")
 	cmd.Flags().StringVarP(&req.Memo, "memo", "m", "", "a remark")
-	cmd.Flags().BoolVar(&req.Protected, "protect", false, "refuse to delete it until \"snap unprotect\"")
+	cmd.Flags().BoolVar(&freeze, "freeze", false, freezeUsage)
+	cmd.Flags().BoolVar(&req.Protected, "protect", false, "protect the version from deletion until \"snap unprotect\"")
 	return cmd
 }
 
 func (a *App) snapCreate() *cobra.Command {
 	var req atollv1.CreateVersionRequest
+	var freeze bool
 	cmd := &cobra.Command{
 		Use:     "create NAME@NEW...",
 		Aliases: []string{"add"},
-		Short:   "Record the present state as a version",
+		Short:   "Take a snapshot (a version) of the current state",
 		Example: "  atoll snap create disk1@monday\n  atoll snap create data@nightly logs@nightly",
 		Args:    someArgs("NAME@NEW, as in: atoll snap create disk1@monday"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.backup(cmd, args, &req)
+			return a.backup(cmd, args, &req, freeze)
 		},
 	}
 	cmd.Flags().StringVar(&req.Name, "snap", "", "name of the version, instead of NAME@NEW")
 	cmd.Flags().StringVarP(&req.Memo, "memo", "m", "", "a remark")
-	cmd.Flags().BoolVar(&req.Protected, "protect", false, "refuse to delete it until \"snap unprotect\"")
+	cmd.Flags().BoolVar(&freeze, "freeze", false, freezeUsage)
+	cmd.Flags().BoolVar(&req.Protected, "protect", false, "protect the version from deletion until \"snap unprotect\"")
 	return cmd
 }
 
 // backup makes versions of one or more volumes at one point.
-func (a *App) backup(cmd *cobra.Command, args []string, req *atollv1.CreateVersionRequest) error {
+func (a *App) backup(cmd *cobra.Command, args []string, req *atollv1.CreateVersionRequest, freeze bool) error {
 	for _, arg := range args {
-		s, err := parseSpec(arg)
+		s, err := ParseSpec(arg)
 		if err != nil {
 			return err
 		}
-		if s.version != "" && req.Name != "" && s.version != req.Name {
-			return usagef("versions made together have one name; got %q and %q", req.Name, s.version)
+		if s.Version != "" && req.Name != "" && s.Version != req.Name {
+			return client.Usagef("versions taken together share one name; got %q and %q", req.Name, s.Version)
 		}
-		if s.version != "" {
-			req.Name = s.version
+		if s.Version != "" {
+			req.Name = s.Version
 		}
-		req.Media = append(req.Media, s.name)
+		req.Media = append(req.Media, s.Name)
 	}
+	if freeze {
+		var out bytes.Buffer // the output may be a file on a frozen file system
+		frozen := *a
+		frozen.Out = &out
+		err := a.whileFrozen(req.Media, func() error { return frozen.createVersions(cmd, req) })
+		if _, printErr := out.WriteTo(a.Out); err == nil {
+			err = printErr
+		}
+		return err
+	}
+	return a.createVersions(cmd, req)
+}
+
+func (a *App) createVersions(cmd *cobra.Command, req *atollv1.CreateVersionRequest) error {
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		began := time.Now()
 		r, err := c.Versions.CreateVersion(ctx, connect.NewRequest(req))
 		if err != nil {
-			return a.didYouMean(ctx, c, req.Media[0], err)
+			return a.DidYouMean(ctx, c, req.Media[0], err)
 		}
 		took := time.Since(began)
-		return showList(a, r.Msg, r.Msg.Versions, func() {
+		return client.ShowList(&a.App, r.Msg, r.Msg.Versions, func() {
 			for _, v := range r.Msg.Versions {
 				fmt.Fprintf(a.Out, "%s@%s  version %d, %s\n", v.Medium, versionName(v), v.Number, took.Round(100*time.Microsecond))
 			}
@@ -113,38 +134,39 @@ func (a *App) volumeVersions() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "versions NAME",
 		Short: "List the versions of a volume",
-		Long: `List the versions of a volume, oldest first. USED is what a version holds; with
---unique, UNIQUE is what only it holds: what deleting it would give back.`,
+		Long: `List the versions of a volume, oldest first. USED is the data that a version
+references. With --unique, UNIQUE is the data that only this version references,
+which is the space that deleting it would free.`,
 		Example: "  atoll volume versions disk1 --unique",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := parseSpec(args[0])
+			s, err := ParseSpec(args[0])
 			if err != nil {
 				return err
 			}
-			if s.version != "" {
-				return usagef("%q names a version; want a volume, to list all its versions", args[0])
+			if s.Version != "" {
+				return client.Usagef("%q names a version; want a volume, to list all its versions", args[0])
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				r, err := c.Versions.ListVersions(ctx, connect.NewRequest(&atollv1.ListVersionsRequest{Name: s.name, Exact: unique, All: all}))
+				r, err := c.Versions.ListVersions(ctx, connect.NewRequest(&atollv1.ListVersionsRequest{Name: s.Name, Exact: unique, All: all}))
 				if err != nil {
-					return a.didYouMean(ctx, c, s.name, err)
+					return a.DidYouMean(ctx, c, s.Name, err)
 				}
 				if !all {
 					r.Msg.Versions = visible(r.Msg.Versions)
 				}
-				return showList(a, r.Msg, r.Msg.Versions, func() { a.printVersions(s.name, r.Msg, unique) })
+				return client.ShowList(&a.App, r.Msg, r.Msg.Versions, func() { a.printVersions(s.Name, r.Msg, unique) })
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "also those that are being deleted, and internal ones")
-	cmd.Flags().BoolVar(&unique, "unique", false, "count what only each version holds (takes longer)")
+	cmd.Flags().BoolVar(&all, "all", false, "include internal versions and those being deleted")
+	cmd.Flags().BoolVar(&unique, "unique", false, "compute the space unique to each version (slower)")
 	return cmd
 }
 
 func (a *App) printVersions(name string, r *atollv1.ListVersionsResponse, unique bool) {
 	if len(r.Versions) == 0 {
-		a.hint("no versions yet; make one with: atoll volume backup %s", name)
+		a.Hint("no versions yet; take one with: atoll volume backup %s", name)
 		return
 	}
 	headers := []string{">#", "NAME", "TIME", ">SIZE", ">USED"}
@@ -154,9 +176,9 @@ func (a *App) printVersions(name string, r *atollv1.ListVersionsResponse, unique
 	rows := make([][]string, 0, len(r.Versions))
 	before := uint64(0)
 	for _, v := range r.Versions {
-		row := []string{fmt.Sprint(v.Number), orDash(v.Name), shortTime(v.Time.AsTime()), a.sizeIf(v.SizeBytes), a.size(v.UsedBytes)}
+		row := []string{fmt.Sprint(v.Number), orDash(v.Name), shortTime(v.Time.AsTime()), a.sizeIf(v.SizeBytes), a.Size(v.UsedBytes)}
 		if unique && v.UniqueBytes >= 0 {
-			row = append(row, a.size(v.UniqueBytes))
+			row = append(row, a.Size(v.UniqueBytes))
 		} else if unique {
 			row = append(row, "-")
 		}
@@ -179,7 +201,7 @@ func notes(v *atollv1.Version, curParent, last, before uint64) string {
 	add(v.Protected, "protected")
 	add(v.Deleting, "deleting")
 	add(v.Internal, "internal")
-	add(v.Number == curParent && curParent != last, "cur is from it")
+	add(v.Number == curParent && curParent != last, "base of cur")
 	add(v.Parent != before && v.Parent != 0, fmt.Sprintf("from %d", v.Parent))
 	add(len(v.Children) > 0, count(len(v.Children), "clone"))
 	text := strings.Join(n, ", ")
@@ -194,7 +216,7 @@ func (a *App) sizeIf(n int64) string {
 	if n == 0 {
 		return "-"
 	}
-	return a.size(n)
+	return a.Size(n)
 }
 
 // shortTime is a time in twelve columns, as ls shows it.
@@ -209,7 +231,7 @@ func shortTime(t time.Time) string {
 // clippedTable is table with the last column cut off at the width of a terminal.
 func (a *App) clippedTable(headers []string, rows [][]string) {
 	last := len(headers) - 1
-	room := columns
+	room := client.Columns
 	for i, h := range headers[:last] {
 		w := utf8.RuneCountInString(strings.TrimPrefix(h, ">"))
 		for _, r := range rows {
@@ -220,7 +242,7 @@ func (a *App) clippedTable(headers []string, rows [][]string) {
 	for _, r := range rows {
 		r[last] = clip(r[last], max(room, len(headers[last]), 10))
 	}
-	a.table(headers, rows)
+	a.Table(headers, rows)
 }
 
 // clip shortens text to n columns.
@@ -238,9 +260,9 @@ func (a *App) snapRemove() *cobra.Command {
 		Use:     "rm NAME@VERSION...",
 		Aliases: []string{"remove"},
 		Short:   "Delete versions",
-		Long: `Delete versions. Their room comes back in the background, as far as no other
-version needs it. Clones of a version stay: its data live as long as they need
-them. A protected version has to be unprotected first.`,
+		Long: `Delete versions. Space that no other version references is freed in the
+background. Clones of a version are unaffected: its data is kept as long as they
+need it. A protected version must be unprotected first.`,
 		Example: "  atoll snap rm disk1@monday\n  atoll snap rm disk1@3 disk1@4 -n",
 		Args:    someArgs("NAME@VERSION, as in: atoll snap rm disk1@monday"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -259,7 +281,7 @@ them. A protected version has to be unprotected first.`,
 		},
 	}
 	snap.add(cmd)
-	cmd.Flags().BoolVarP(&dry, "dry-run", "n", false, "only say what would be deleted")
+	cmd.Flags().BoolVarP(&dry, "dry-run", "n", false, "only show what would be deleted")
 	return cmd
 }
 
@@ -267,15 +289,15 @@ them. A protected version has to be unprotected first.`,
 func (a *App) deleteVersions(ctx context.Context, c *api.Client, what string, req *atollv1.DeleteVersionRequest) error {
 	r, err := c.Versions.DeleteVersion(ctx, connect.NewRequest(req))
 	if err != nil {
-		return a.didYouMean(ctx, c, req.Name, err)
+		return a.DidYouMean(ctx, c, req.Name, err)
 	}
-	return a.show(r.Msg, func() {
+	return a.Show(r.Msg, func() {
 		verb, room := "deleted", ""
 		if req.DryRun {
 			verb = "would delete"
 		}
 		if r.Msg.Bytes > 0 {
-			room = fmt.Sprintf(" (%s in each copy)", a.size(r.Msg.Bytes))
+			room = fmt.Sprintf(" (%s per replica)", a.Size(r.Msg.Bytes))
 		}
 		fmt.Fprintf(a.Out, "%s %s%s\n", verb, what, room)
 	})
@@ -285,35 +307,35 @@ func (a *App) snapPurge() *cobra.Command {
 	var dry, yes bool
 	cmd := &cobra.Command{
 		Use:     "purge NAME",
-		Short:   "Delete all versions of a volume but protected ones",
+		Short:   "Delete all unprotected versions of a volume",
 		Example: "  atoll snap purge disk1 -n\n  atoll snap purge disk1 --yes",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := parseSpec(args[0])
+			s, err := ParseSpec(args[0])
 			if err != nil {
 				return err
 			}
 			if !dry && !yes {
-				ok, err := a.confirm("delete all versions of %s?", s.name)
+				ok, err := a.confirm("delete all versions of %s?", s.Name)
 				if err != nil || !ok {
 					return err
 				}
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				return a.purgeVersions(ctx, c, s.name, dry)
+				return a.purgeVersions(ctx, c, s.Name, dry)
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&dry, "dry-run", "n", false, "only say what would be deleted")
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolVarP(&dry, "dry-run", "n", false, "only show what would be deleted")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	return cmd
 }
 
 // purgeVersions deletes all versions that are not protected.
 func (a *App) purgeVersions(ctx context.Context, c *api.Client, name string, dry bool) error {
-	r, err := (&image{c: c, name: name}).list(ctx)
+	r, err := (&Image{C: c, Name: name}).List(ctx)
 	if err != nil {
-		return a.didYouMean(ctx, c, name, err)
+		return a.DidYouMean(ctx, c, name, err)
 	}
 	kept := 0
 	for _, v := range r.Versions {
@@ -321,12 +343,12 @@ func (a *App) purgeVersions(ctx context.Context, c *api.Client, name string, dry
 			kept++
 			continue
 		}
-		if err := a.deleteVersions(ctx, c, name+"@"+versionName(v), &atollv1.DeleteVersionRequest{Name: numbered(name, v), DryRun: dry}); err != nil {
+		if err := a.deleteVersions(ctx, c, name+"@"+versionName(v), &atollv1.DeleteVersionRequest{Name: Numbered(name, v), DryRun: dry}); err != nil {
 			return err
 		}
 	}
 	if kept > 0 {
-		a.hint("%s kept: protected", count(kept, "version"))
+		a.Hint("%s kept: protected", count(kept, "version"))
 	}
 	return nil
 }
@@ -334,7 +356,7 @@ func (a *App) purgeVersions(ctx context.Context, c *api.Client, name string, dry
 func (a *App) snapRename() *cobra.Command {
 	return &cobra.Command{
 		Use:     "rename NAME@VERSION NEW",
-		Short:   "Give a version another name",
+		Short:   "Rename a version",
 		Example: "  atoll snap rename disk1@3 before-upgrade\n  atoll snap rename disk1@monday disk1@tuesday",
 		Args:    exactArgs(2, "NAME@VERSION and the new name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -345,8 +367,8 @@ func (a *App) snapRename() *cobra.Command {
 			}
 			name := args[1]
 			if vol, version, ok := strings.Cut(volumeName(name), "@"); ok {
-				if name = version; vol != s.name {
-					return usagef("a version cannot move to another volume; want %s@NEW", s.name)
+				if name = version; vol != s.Name {
+					return client.Usagef("a version cannot move to another volume; want %s@NEW", s.Name)
 				}
 			}
 			return a.updateVersion(cmd, &atollv1.UpdateVersionRequest{Name: s.String(), NewName: &name})
@@ -356,7 +378,7 @@ func (a *App) snapRename() *cobra.Command {
 
 func (a *App) snapProtect(yes bool) *cobra.Command {
 	var snap snapFlag
-	use, short := "protect", "Refuse to delete a version"
+	use, short := "protect", "Protect a version from deletion"
 	if !yes {
 		use, short = "unprotect", "Allow a version to be deleted"
 	}
@@ -380,9 +402,9 @@ func (a *App) updateVersion(cmd *cobra.Command, req *atollv1.UpdateVersionReques
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		r, err := c.Versions.UpdateVersion(ctx, connect.NewRequest(req))
 		if err != nil {
-			return a.didYouMean(ctx, c, req.Name, err)
+			return a.DidYouMean(ctx, c, req.Name, err)
 		}
-		return a.show(r.Msg, func() {
+		return a.Show(r.Msg, func() {
 			text := ""
 			if req.Protected != nil {
 				text = "  not protected"
@@ -398,26 +420,26 @@ func (a *App) updateVersion(cmd *cobra.Command, req *atollv1.UpdateVersionReques
 func (a *App) volumeRelease() *cobra.Command {
 	return &cobra.Command{
 		Use:   "release NAME[@VERSION]",
-		Short: "Make a version the released one (NAME@release)",
-		Long: `Make NAME@release mean this version. Without a version the present state is
-recorded as one first.`,
+		Short: "Mark a version as the release (NAME@release)",
+		Long: `Point NAME@release at a version. If you name no version, one is taken of the
+current state.`,
 		Example: "  atoll volume release disk1@monday\n  atoll volume release disk1",
 		Args:    exactArgs(1, "NAME or NAME@VERSION"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := parseSpec(args[0])
+			s, err := ParseSpec(args[0])
 			if err != nil {
 				return err
 			}
-			if s.version == "" {
-				s.version = versionCur
+			if s.Version == "" {
+				s.Version = versionCur
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Versions.ReleaseVersion(ctx, connect.NewRequest(&atollv1.ReleaseVersionRequest{Name: s.String()}))
 				if err != nil {
-					return a.didYouMean(ctx, c, s.String(), err)
+					return a.DidYouMean(ctx, c, s.String(), err)
 				}
-				return a.show(r.Msg, func() {
-					fmt.Fprintf(a.Out, "%s@%s  released (version %d)\n", s.name, versionName(r.Msg), r.Msg.Number)
+				return a.Show(r.Msg, func() {
+					fmt.Fprintf(a.Out, "%s@%s  released (version %d)\n", s.Name, versionName(r.Msg), r.Msg.Number)
 				})
 			})
 		},
@@ -425,15 +447,15 @@ recorded as one first.`,
 }
 
 func (a *App) volumeRestore() *cobra.Command {
-	var discard bool
+	var discard, force bool
 	cmd := &cobra.Command{
 		Use:     "restore NAME@VERSION",
 		Aliases: []string{"rollback"},
-		Short:   "Take a volume back to a version",
-		Long: `Take the working state of a volume back to a version, at once, whatever its
-size. The present state is recorded as a version first, so this can be undone,
-unless --discard is given. Later versions stay. Unmount and disconnect clients
-first: what they have in memory is of the state that goes.`,
+		Short:   "Roll a volume back to a version",
+		Long: `Roll a volume back to a version. This is immediate, whatever its size. The
+current state is first saved as a version, so the rollback can be undone, unless
+you pass --discard. Later versions are kept. Unmount and disconnect clients
+first: their caches would be stale.`,
 		Example: "  atoll volume restore disk1@monday\n  atoll volume restore disk1@last --discard",
 		Args:    exactArgs(1, "NAME@VERSION"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -442,19 +464,21 @@ first: what they have in memory is of the state that goes.`,
 			if err != nil {
 				return err
 			}
-			return a.restore(cmd, s, !discard)
+			return a.restore(cmd, s, !discard, force)
 		},
 	}
-	cmd.Flags().BoolVar(&discard, "discard", false, "do not keep the present state")
+	cmd.Flags().BoolVar(&discard, "discard", false, "do not save the current state as a version")
+	cmd.Flags().BoolVar(&force, "force", false, forceUsage)
 	return cmd
 }
 
 func (a *App) snapRollback() *cobra.Command {
+	var force bool
 	var snap snapFlag
 	cmd := &cobra.Command{
 		Use:     "rollback NAME@VERSION",
 		Aliases: []string{"revert"},
-		Short:   "Take a volume back to a version; the present state is lost",
+		Short:   "Roll a volume back to a version, discarding the current state",
 		Example: "  atoll snap rollback disk1@monday",
 		Args:    exactArgs(1, "NAME@VERSION"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -462,31 +486,36 @@ func (a *App) snapRollback() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.restore(cmd, s, false)
+			return a.restore(cmd, s, false, force)
 		},
 	}
+	cmd.Flags().BoolVar(&force, "force", false, forceUsage)
 	snap.add(cmd)
 	return cmd
 }
 
 // restore takes a volume back to a version.
-func (a *App) restore(cmd *cobra.Command, s spec, keep bool) error {
+func (a *App) restore(cmd *cobra.Command, s Spec, keep, force bool) error {
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-		r, err := c.Versions.RestoreVersion(ctx, connect.NewRequest(&atollv1.RestoreVersionRequest{Name: s.String(), Backup: keep}))
+		var r *connect.Response[atollv1.RestoreVersionResponse]
+		err := a.fenceIfBusy(ctx, c, s.Name, force, func() (err error) {
+			r, err = c.Versions.RestoreVersion(ctx, connect.NewRequest(&atollv1.RestoreVersionRequest{Name: s.String(), Backup: keep}))
+			return err
+		})
 		if err != nil {
-			return a.didYouMean(ctx, c, s.String(), err)
+			return a.DidYouMean(ctx, c, s.String(), err)
 		}
-		v, err := (&image{c: c, name: s.name}).volume(ctx)
+		v, err := (&Image{C: c, Name: s.Name}).Volume(ctx)
 		if err == nil {
-			err = keepSize(ctx, c, s.name, v.Properties, exactSize(r.Msg.Version.Properties, r.Msg.Version.SizeBytes))
+			err = KeepSize(ctx, c, s.Name, v.Properties, ExactSize(r.Msg.Version.Properties, r.Msg.Version.SizeBytes))
 		}
 		if err != nil {
 			return err
 		}
-		return a.show(r.Msg, func() {
-			fmt.Fprintf(a.Out, "%s is as it was in version %s of %s\n", s.name, versionName(r.Msg.Version), moment(r.Msg.Version.Time.AsTime()))
+		return a.Show(r.Msg, func() {
+			fmt.Fprintf(a.Out, "restored %s to version %s of %s\n", s.Name, versionName(r.Msg.Version), moment(r.Msg.Version.Time.AsTime()))
 			if v := r.Msg.Saved; v != nil {
-				a.hint("undo with: atoll volume restore %s@%s", s.name, versionName(v))
+				a.Hint("undo with: atoll volume restore %s@%s", s.Name, versionName(v))
 			}
 		})
 	})
@@ -496,7 +525,7 @@ func (a *App) restore(cmd *cobra.Command, s spec, keep bool) error {
 func someArgs(want string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		if len(args) == 0 {
-			return usagef("want %s", want)
+			return client.Usagef("want %s", want)
 		}
 		return nil
 	}

@@ -82,7 +82,7 @@ func (f *fakeVersions) ListDirectory(_ context.Context, r *atollv1.ListDirectory
 	if r.Path != "" {
 		return &atollv1.ListDirectoryResponse{Entries: []*atollv1.Entry{{Path: r.Path + "/mail", Kind: "volume", SizeBytes: 1 << 40, Owner: "alice", InUse: true}}}, nil
 	}
-	return &atollv1.ListDirectoryResponse{Entries: []*atollv1.Entry{{Path: "disk1", Kind: "volume", SizeBytes: 1 << 30}, {Path: "projects", Kind: kindDir}}}, nil
+	return &atollv1.ListDirectoryResponse{Entries: []*atollv1.Entry{{Path: "disk1", Kind: "volume", SizeBytes: 1 << 30}, {Path: "projects", Kind: KindDir}}}, nil
 }
 
 // What versions, the trash and directories look like on a terminal.
@@ -100,7 +100,7 @@ func TestVersionTables(t *testing.T) {
 		}
 	}
 	_, out, _ := run(t, "volume", "versions", "disk1")
-	for _, want := range []string{"release, cur is from", "protected; a", "…\n", "12  -  ", "last, from 1\n"} {
+	for _, want := range []string{"release, base of", "protected; a", "…\n", "12  -  ", "last, from 1\n"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("versions lack %q:\n%s", want, out)
 		}
@@ -132,26 +132,26 @@ func TestVersionVerbs(t *testing.T) {
 		{"volume backup disk1 projects/build-cache --name n", 0, "projects/build-cache@n  version 13", ""},
 		{"volume backup disk1@a disk1@b", 2, "", "one name"},
 		{"volume backup disk1@", 2, "", "names no version"},
-		{"snap rm disk1@monday", 0, "deleted disk1@monday (1 MiB in each copy)", ""},
+		{"snap rm disk1@monday", 0, "deleted disk1@monday (1 MiB per replica)", ""},
 		{"snap rm disk1 --snap monday -n", 0, "would delete disk1@monday", ""},
 		{"snap rm disk1", 2, "", "as in disk1@last"},
 		{"snap rm disk1@mondy", 3, "", `did you mean "disk1@monday"?`},
 		{"volume rm disk1@monday", 2, "", "atoll snap rm disk1@monday"},
 		{"snap purge disk1", 2, "", "--yes"},
 		{"volume rm disk1", 0, "disk1 is in the trash, kept until ", "undo with: atoll trash restore 0123456789abcdef"},
-		{"volume rm disk1 --now --yes", 0, "deleted disk1 (5 MiB in each copy)", ""},
-		{"volume trash restore disk1", 0, "0123456789abcdef is back", ""}, // the newest of that name
+		{"volume rm disk1 --now --yes", 0, "deleted disk1 (5 MiB per replica)", ""},
+		{"volume trash restore disk1", 0, "restored 0123456789abcdef", ""}, // the newest of that name
 		{"rm disk1", 0, "disk1 is in the trash", "atoll trash restore"},
-		{"trash restore fedc", 0, "fedcba9876543210 is back", ""},
-		{"volume trash restore 0123", 2, "", "the beginning of 2 ids"},
+		{"trash restore fedc", 0, "restored fedcba9876543210", ""},
+		{"volume trash restore 0123", 2, "", "a prefix of 2 IDs"},
 		{"volume trash restore nope", 3, "", "trash ls"},
 		{"volume limits disk1 --iops 100:200:10s --bytes 1M", 0, "iops     100    200       10", ""},
 		{"volume limits disk1 --iops 100:50", 2, "", "the burst is less"},
 		{"volume limits disk1 --bytes 100", 2, "", "no unit"},
 		{"volume limits disk1 --iops x", 2, "", "not a number"},
 		{"volume export disk1@monday -o xml f", 2, "", "unknown output"},
-		{"volume export disk1@monday --export-format 2 f", 2, "", "name the volume alone"},
-		{"volume import f x --stripe-unit 64K", 2, "", "go together"},
+		{"volume export disk1@monday --export-format 2 f", 2, "", "name the volume without one"},
+		{"volume import f x --stripe-unit 64K", 2, "", "given together"},
 		{"volume create x 1G --object-size 3M --stripe-unit 3M --stripe-count 2", 2, "", "does not divide"},
 		{"volume info disk1@monday", 0, "size         10 GiB", ""},
 		{"volume url disk1@last", 0, "nbd+unix:///disk1@12?socket=/run/atoll/nbd.sock", ""},
@@ -204,20 +204,20 @@ func TestImageProperties(t *testing.T) {
 	if p := headerProperties(h); len(p) != 0 {
 		t.Errorf("the usual layout needs no properties, got %v", p)
 	}
-	l := layoutFlags{objectSize: "8M", stripeUnit: "64K", stripeCount: 4, features: []string{"layering,journaling"}}
-	change, err := l.override()
+	l := LayoutFlags{ObjectSize: "8M", StripeUnit: "64K", StripeCount: 4, Features: []string{"layering,journaling"}}
+	change, err := l.Override()
 	if err != nil {
 		t.Fatal(err)
 	}
 	change(&h)
 	h.Meta = []rbdstream.Meta{{Key: "a", Value: "1"}, {Key: "b", Value: "2"}}
-	got := header(headerProperties(h))
+	got := Header(headerProperties(h))
 	if got.Order != 23 || got.StripeUnit != 64<<10 || got.StripeCount != 4 || got.Features != 1|2|64 || fmt.Sprint(got.Meta) != "[{a 1} {b 2}]" {
 		t.Errorf("%+v", got)
 	}
 	big := rbdstream.DefaultHeader()
 	big.Order, big.StripeUnit = 23, 8<<20
-	if got := header(headerProperties(big)); got.StripeUnit != 8<<20 || got.Order != 23 {
+	if got := Header(headerProperties(big)); got.StripeUnit != 8<<20 || got.Order != 23 {
 		t.Errorf("%+v", got)
 	}
 	for _, w := range []struct {
@@ -226,7 +226,7 @@ func TestImageProperties(t *testing.T) {
 	}{
 		{"", 8192, 8192}, {"5000", 8192, 5000}, {"4096", 8192, 8192}, {"9000", 8192, 8192}, {"0", 4096, 0}, {"-1", 4096, 4096}, {"x", 4096, 4096},
 	} {
-		if got := exactSize(map[string]string{propSize: w.kept}, w.size); got != w.want {
+		if got := ExactSize(map[string]string{PropSize: w.kept}, w.size); got != w.want {
 			t.Errorf("size %q of a volume of %d: %d, want %d", w.kept, w.size, got, w.want)
 		}
 	}
@@ -235,14 +235,14 @@ func TestImageProperties(t *testing.T) {
 // Names that rbd allows and that mean something else here come back as they were.
 func TestKeptNames(t *testing.T) {
 	for _, name := range []string{"monday", "20240101", "~20240101", "~~1", "last", "~cur", "release", "~", "~x", "1x"} {
-		kept := keptName(name)
-		if needsTilde(kept) || streamName(kept) != name {
-			t.Errorf("%q is kept as %q and comes back as %q", name, kept, streamName(kept))
+		kept := KeptName(name)
+		if needsTilde(kept) || StreamName(kept) != name {
+			t.Errorf("%q is kept as %q and comes back as %q", name, kept, StreamName(kept))
 		}
 	}
 	r := &atollv1.ListVersionsResponse{Last: 3, Release: 1, Versions: []*atollv1.Version{{Number: 1, Name: "a"}, {Number: 2, Name: "~3"}, {Number: 3}}}
 	for name, want := range map[string]uint64{"a": 1, "1": 1, "3": 2, "2": 2, "last": 3, "release": 1, "4": 0, "b": 0, "": 0} {
-		if v := findSnap(r, name); v.GetNumber() != want {
+		if v := FindSnap(r, name); v.GetNumber() != want {
 			t.Errorf("%q is version %d, want %d", name, v.GetNumber(), want)
 		}
 	}
@@ -255,12 +255,12 @@ func TestParseExpiry(t *testing.T) {
 		"1 hour": now.Add(time.Hour), "in 2 weeks": now.AddDate(0, 0, 14), "2026-12-01": time.Date(2026, 12, 1, 0, 0, 0, 0, time.Local),
 		"2026-12-01 10:30": time.Date(2026, 12, 1, 10, 30, 0, 0, time.Local),
 	} {
-		if got, err := parseExpiry(text, now); err != nil || !got.Equal(want) {
+		if got, err := ParseExpiry(text, now); err != nil || !got.Equal(want) {
 			t.Errorf("%s: %v %v, want %v", text, got, err, want)
 		}
 	}
 	for _, text := range []string{"", "soon", "-1h", "3 fortnights", "2026-13-01", "d"} {
-		if got, err := parseExpiry(text, now); err == nil {
+		if got, err := ParseExpiry(text, now); err == nil {
 			t.Errorf("%q: %v", text, got)
 		}
 	}

@@ -12,10 +12,11 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 func (a *App) volumeCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "volume", Aliases: []string{"vol"}, Short: "Make and use block volumes", GroupID: "use"}
+	cmd := &cobra.Command{Use: "volume", Aliases: []string{"vol"}, Short: "Manage block volumes", GroupID: "use"}
 	cmd.AddGroup(&cobra.Group{ID: "vol", Title: "Volumes:"}, &cobra.Group{ID: "versions", Title: "Versions:"},
 		&cobra.Group{ID: "data", Title: "Data:"}, &cobra.Group{ID: "device", Title: "Devices:"})
 	for _, g := range []struct {
@@ -28,7 +29,7 @@ func (a *App) volumeCommand() *cobra.Command {
 			a.volumeClone(), a.volumeChildren(), a.volumeFlatten(), a.volumeSchedule()}},
 		{"data", []*cobra.Command{a.volumeCopy(), a.volumeUsage(), a.volumeDiff(), a.volumeSparsify(), a.volumeImport(), a.volumeExport(),
 			a.volumeExportDiff(), a.volumeImportDiff(), a.volumeMergeDiff(), a.volumeVerify()}},
-		{"device", []*cobra.Command{a.volumeURL(), a.volumeAttach(), a.volumeDetach(), a.volumeBench()}},
+		{"device", []*cobra.Command{a.volumeURL(), a.volumeAttach(), a.volumeDetach(), a.volumeFence(), a.volumeHoldFrozen(), a.volumeBench()}},
 	} {
 		for _, c := range g.cmds {
 			c.GroupID = g.id
@@ -48,18 +49,19 @@ func (a *App) volumeRecover() *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "recover NAME",
-		Short: "Open a volume of whose last writes only one doubtful copy is left",
-		Long: `Open a volume that no server can take over, because of some part of its log only one
-copy is left and that one's server or machine went down uncleanly. First bring back
-the nodes that hold the others, if that can be ("atoll node ls", "atoll doctor").
+		Short: "Force a volume open from a single unverified replica",
+		Long: `Open a volume that no server can take over because part of its log has only one
+replica left, on a server or machine that shut down uncleanly. First try to
+bring back the nodes with the other replicas ("atoll node ls", "atoll doctor").
 
-This command takes the copy that is left for true. All that was answered as durable
-is in it, unless its disk lost what it had said to be safe. Then the last writes are
-missing; check what is on the volume (fsck) before you use it.`,
+This command accepts the remaining replica as correct. It contains every write
+that was acknowledged as durable, unless its disk lost data that it had reported
+as flushed. In that case the last writes are missing, so check the volume's
+contents (fsck) before you use it.`,
 		Args: exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !yes {
-				if ok, err := a.confirm("open volume %s with the copy that is left, though it may lack the last writes?", args[0]); err != nil || !ok {
+				if ok, err := a.confirm("open volume %s from the remaining replica, which may lack the last writes?", args[0]); err != nil || !ok {
 					return err
 				}
 			}
@@ -68,59 +70,59 @@ missing; check what is on the volume (fsck) before you use it.`,
 				if err != nil {
 					return err
 				}
-				return a.show(r.Msg, func() { fmt.Fprintf(a.Out, "%s is open again%s\n", r.Msg.Name, address(r.Msg)) })
+				return a.Show(r.Msg, func() { fmt.Fprintf(a.Out, "%s is open again%s\n", r.Msg.Name, address(r.Msg)) })
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }
 
 func (a *App) volumeCreate() *cobra.Command {
 	var req atollv1.CreateVolumeRequest
-	var layout layoutFlags
+	var layout LayoutFlags
 	var sizeText string
 	cmd := &cobra.Command{
 		Use:     "create NAME SIZE",
-		Short:   "Make a thin volume",
+		Short:   "Create a thin-provisioned volume",
 		Example: "  atoll volume create disk1 10G\n  atoll volume create fast 512M --replicas 2 --cache writethrough\n  atoll volume create cold 1T --redundancy ec=4+2",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 2 && sizeText == "" {
 				sizeText, args = args[1], args[:1]
 			}
 			if len(args) != 1 || sizeText == "" {
-				return usagef("want a name and a size, as in: atoll volume create disk1 10G; got %s", count(len(args), "argument"))
+				return client.Usagef("want a name and a size, as in: atoll volume create disk1 10G; got %s", count(len(args), "argument"))
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			size, err := parseSize(sizeText)
+			size, err := client.ParseSize(sizeText)
 			if err != nil {
 				return err
 			}
-			o := importOptions{}
-			if o.layout, err = layout.override(); err != nil {
+			o := ImportOptions{}
+			if o.Layout, err = layout.Override(); err != nil {
 				return err
 			}
-			o.properties()
-			req.Name, req.SizeBytes, req.Properties = volumeName(args[0]), size, o.req.Properties
+			o.Properties()
+			req.Name, req.SizeBytes, req.Properties = volumeName(args[0]), size, o.Req.Properties
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				r, err := c.Volumes.CreateVolume(ctx, connect.NewRequest(&req))
 				if err != nil {
 					return err
 				}
 				v := r.Msg
-				return a.show(v, func() {
-					fmt.Fprintf(a.Out, "%s: %s, thin, %s%s\n", v.Name, a.size(v.SizeBytes), redundancy(v), address(v))
+				return a.Show(v, func() {
+					fmt.Fprintf(a.Out, "%s: %s, thin, %s%s\n", v.Name, a.Size(v.SizeBytes), redundancy(v), address(v))
 				})
 			})
 		},
 	}
-	cmd.Flags().Int32Var(&req.Replicas, "replicas", 0, "copies, 1 to 5 (default: 3, or as many as there are nodes)")
-	cmd.Flags().StringVar(&req.Redundancy, "redundancy", "", "replicas=N or ec=K+M: sealed segments as K data and M parity shards, each on another node")
+	cmd.Flags().Int32Var(&req.Replicas, "replicas", 0, "number of replicas, 1 to 5 (default: 3, or the number of nodes if fewer)")
+	cmd.Flags().StringVar(&req.Redundancy, "redundancy", "", "replicas=N, or ec=K+M to erasure-code sealed segments into K data and M parity shards on separate nodes")
 	cmd.Flags().StringVar(&req.Cache, "cache", "", "writeback (durable at FLUSH and FUA; the default) or writethrough (every write durable before its reply)")
-	cmd.Flags().StringVar(&req.Description, "description", "", "a remark, shown in listings")
-	cmd.Flags().StringVar(&sizeText, "size", "", "the size, instead of SIZE")
+	cmd.Flags().StringVar(&req.Description, "description", "", "description, shown in listings")
+	cmd.Flags().StringVar(&sizeText, "size", "", "volume size, instead of SIZE")
 	cmd.Flags().StringVar(&req.Owner, "owner", "", "owner (default: you)")
 	layout.add(cmd)
 	return cmd
@@ -146,28 +148,28 @@ func listMedia(ctx context.Context, c *api.Client, kind string) ([]*atollv1.Volu
 	}
 }
 
-// volume fetches one volume; open asks the server to open it. Of NAME@VERSION it
+// Volume fetches one volume; open asks the server to open it. Of NAME@VERSION it
 // makes what there would be to say of a volume that is that version.
-func (a *App) volume(cmd *cobra.Command, name string, open bool) (v *atollv1.Volume, err error) {
-	s, err := parseSpec(name)
+func (a *App) Volume(cmd *cobra.Command, name string, open bool) (v *atollv1.Volume, err error) {
+	s, err := ParseSpec(name)
 	if err != nil {
 		return nil, err
 	}
 	err = a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-		r, err := c.Volumes.GetVolume(ctx, connect.NewRequest(&atollv1.GetVolumeRequest{Name: s.name, Open: open}))
+		r, err := c.Volumes.GetVolume(ctx, connect.NewRequest(&atollv1.GetVolumeRequest{Name: s.Name, Open: open}))
 		if err != nil {
-			return a.didYouMean(ctx, c, s.name, err)
+			return a.DidYouMean(ctx, c, s.Name, err)
 		}
-		if v = r.Msg; s.version == "" || s.version == versionCur {
+		if v = r.Msg; s.Version == "" || s.Version == versionCur {
 			return nil
 		}
-		list, err := (&image{c: c, name: s.name}).list(ctx)
+		list, err := (&Image{C: c, Name: s.Name}).List(ctx)
 		if err != nil {
 			return err
 		}
-		version := findVersion(list, s.version)
+		version := findVersion(list, s.Version)
 		if version == nil {
-			return a.didYouMean(ctx, c, s.String(), fmt.Errorf("version %q of volume %q: %w", s.version, s.name, atoll.ErrNotExist))
+			return a.DidYouMean(ctx, c, s.String(), fmt.Errorf("version %q of volume %q: %w", s.Version, s.Name, atoll.ErrNotExist))
 		}
 		v, err = asVolume(v, version)
 		return err
@@ -176,7 +178,7 @@ func (a *App) volume(cmd *cobra.Command, name string, open bool) (v *atollv1.Vol
 }
 
 func (a *App) volumeResize() *cobra.Command {
-	var shrink bool
+	var shrink, force, growFS bool
 	var sizeText string
 	cmd := &cobra.Command{
 		Use:     "resize NAME SIZE",
@@ -187,32 +189,53 @@ func (a *App) volumeResize() *cobra.Command {
 				sizeText, args = args[1], args[:1]
 			}
 			if len(args) != 1 || sizeText == "" {
-				return usagef("want a name and the new size, as in: atoll volume resize disk1 20G; got %s", count(len(args), "argument"))
+				return client.Usagef("want a name and the new size, as in: atoll volume resize disk1 20G; got %s", count(len(args), "argument"))
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			size, err := parseSize(sizeText)
+			size, err := client.ParseSize(sizeText)
 			if err != nil {
 				return err
 			}
+			var device string
+			var grow []string
+			if growFS && shrink {
+				return client.Usagef("--grow-fs cannot be combined with --shrink")
+			}
+			if growFS {
+				if device, grow, err = growCommand(volumeName(args[0])); err != nil {
+					return err
+				}
+			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				r, err := c.Volumes.ResizeVolume(ctx, connect.NewRequest(&atollv1.ResizeVolumeRequest{Name: volumeName(args[0]), SizeBytes: size, Shrink: shrink}))
+				var r *connect.Response[atollv1.Volume]
+				err := a.fenceIfBusy(ctx, c, volumeName(args[0]), force, func() (err error) {
+					r, err = c.Volumes.ResizeVolume(ctx, connect.NewRequest(&atollv1.ResizeVolumeRequest{Name: volumeName(args[0]), SizeBytes: size, Shrink: shrink}))
+					return err
+				})
 				if err != nil {
-					return a.didYouMean(ctx, c, args[0], err)
+					return a.DidYouMean(ctx, c, args[0], err)
 				}
-				if a.output != "table" {
-					return a.json(r.Msg)
+				if growFS {
+					if err := a.growFilesystem(cmd.Context(), device, r.Msg.SizeBytes, grow); err != nil {
+						return err
+					}
 				}
-				fmt.Fprintf(a.Out, "%s: %s\n", r.Msg.Name, a.size(r.Msg.SizeBytes))
-				a.hint("clients see the new size when they connect again")
+				if a.Output != "table" {
+					return a.JSON(r.Msg)
+				}
+				fmt.Fprintf(a.Out, "%s: %s\n", r.Msg.Name, a.Size(r.Msg.SizeBytes))
+				a.Hint("attached devices get the new size at once, other clients when they reconnect")
 				return nil
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&shrink, "shrink", false, "allow a smaller size; what lies beyond is lost, but for versions")
-	cmd.Flags().BoolVar(&shrink, "allow-shrink", false, "the same, as rbd calls it")
-	cmd.Flags().StringVar(&sizeText, "size", "", "the size, instead of SIZE")
+	cmd.Flags().BoolVar(&shrink, "shrink", false, "allow a smaller size; data beyond it is lost, except in versions")
+	cmd.Flags().BoolVar(&growFS, "grow-fs", false, "also grow its ext4 or XFS, which must be mounted on this machine (needs root)")
+	cmd.Flags().BoolVar(&force, "force", false, "to shrink it, "+forceUsage)
+	cmd.Flags().BoolVar(&shrink, "allow-shrink", false, "same as --shrink (rbd's spelling)")
+	cmd.Flags().StringVar(&sizeText, "size", "", "volume size, instead of SIZE")
 	_ = cmd.Flags().MarkHidden("allow-shrink") // fails only for a flag that is not there
 	return cmd
 }
@@ -222,36 +245,37 @@ func redundancy(v *atollv1.Volume) string {
 	if code, ok := strings.CutPrefix(v.Redundancy, "ec="); ok {
 		return "erasure-coded " + code
 	}
-	return plural(int(v.Replicas), "copy", "copies")
+	return plural(int(v.Replicas), "replica", "replicas")
 }
 
 func (a *App) volumeSet() *cobra.Command {
 	req := &atollv1.SetRedundancyRequest{}
 	cmd := &cobra.Command{
 		Use:   "set NAME --redundancy replicas=N|ec=K+M",
-		Short: "Change how a volume's bytes are kept",
-		Long: `Change how a volume's bytes are kept. It stays in use meanwhile: with ec=K+M
-its segments are encoded in the background as K data and M parity shards, each
-on another node, any K of which give everything; with replicas=N coded segments
-are copied back. Another number of copies holds for segments made after the
-volume is opened next.`,
+		Short: "Change a volume's redundancy",
+		Long: `Change a volume's redundancy while it is in use. With ec=K+M, its segments are
+erasure-coded in the background into K data and M parity shards on separate
+nodes; any K shards recover the data. With replicas=N, coded segments are
+converted back to replicas. A higher replica count also applies to existing
+data, in the background; a lower one applies to segments written after the
+volume is next opened.`,
 		Example: "  atoll volume set disk1 --redundancy ec=4+2\n  atoll volume set disk1 --redundancy replicas=3",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if req.Redundancy == "" {
-				return usagef("say what to set, as in: atoll volume set %s --redundancy ec=4+2", args[0])
+				return client.Usagef("nothing to set; for example: atoll volume set %s --redundancy ec=4+2", args[0])
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				req.Name = volumeName(args[0])
 				r, err := c.Volumes.SetRedundancy(ctx, connect.NewRequest(req))
 				if err != nil {
-					return a.didYouMean(ctx, c, args[0], err)
+					return a.DidYouMean(ctx, c, args[0], err)
 				}
-				if a.output != "table" {
-					return a.json(r.Msg)
+				if a.Output != "table" {
+					return a.JSON(r.Msg)
 				}
 				fmt.Fprintf(a.Out, "%s: %s\n", r.Msg.Name, redundancy(r.Msg))
-				a.hint("what is there is brought into that form in the background; \"atoll volume info\" shows how far it is")
+				a.Hint("existing data is converted in the background; \"atoll volume info\" shows the progress")
 				return nil
 			})
 		},
@@ -265,20 +289,21 @@ func (a *App) volumeRemove() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "rm NAME...",
 		Aliases: []string{"remove", "delete"},
-		Short:   "Move volumes to the trash, or with --now delete them for good",
-		Long: `Move volumes with all their versions to the trash, from where they come back
-with "atoll trash restore" until they expire. With --now they are deleted
-for good and their room is free soon; -n shows what would go. Clones stay.`,
+		Short:   "Move volumes to the trash, or with --now delete them",
+		Long: `Move volumes and all their versions to the trash, from which "atoll trash
+restore" recovers them until they expire. With --now they are deleted
+permanently and their space is freed in the background; -n shows what would be
+removed. Clones are unaffected.`,
 		Example: "  atoll volume rm disk1\n  atoll volume rm disk1 -n\n  atoll volume rm disk1 --now --yes",
 		Args:    someArgs("the name of at least one volume"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				for _, name := range args {
 					if strings.Contains(name, "@") {
-						return usagef("%q is a version; delete it with: atoll snap rm %s", name, name)
+						return client.Usagef("%q is a version; delete it with: atoll snap rm %s", name, name)
 					}
 					if now && !dry && !yes {
-						ok, err := a.confirm("delete volume %s and its data for good?", name)
+						ok, err := a.confirm("permanently delete volume %s and its data?", name)
 						if err != nil || !ok {
 							return err
 						}
@@ -286,9 +311,9 @@ for good and their room is free soon; -n shows what would go. Clones stay.`,
 					req := &atollv1.DeleteVolumeRequest{Name: volumeName(name), DryRun: dry, Now: now}
 					r, err := c.Volumes.DeleteVolume(ctx, connect.NewRequest(req))
 					if err != nil {
-						return a.didYouMean(ctx, c, name, err)
+						return a.DidYouMean(ctx, c, name, err)
 					}
-					if err := a.show(r.Msg, func() { a.removed(req, r.Msg) }); err != nil {
+					if err := a.Show(r.Msg, func() { a.removed(req, r.Msg) }); err != nil {
 						return err
 					}
 				}
@@ -296,9 +321,9 @@ for good and their room is free soon; -n shows what would go. Clones stay.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&dry, "dry-run", "n", false, "only say what would be deleted")
-	cmd.Flags().BoolVar(&now, "now", false, "for good, not to the trash")
-	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	cmd.Flags().BoolVarP(&dry, "dry-run", "n", false, "only show what would be deleted")
+	cmd.Flags().BoolVar(&now, "now", false, "delete permanently, bypassing the trash")
+	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	return cmd
 }
 
@@ -313,7 +338,7 @@ func (a *App) removed(req *atollv1.DeleteVolumeRequest, r *atollv1.DeleteVolumeR
 		verb = "would delete"
 	}
 	if r.Bytes > 0 {
-		room = fmt.Sprintf(" (%s in each copy)", a.size(r.Bytes))
+		room = fmt.Sprintf(" (%s per replica)", a.Size(r.Bytes))
 	}
 	if req.DryRun && !req.Now {
 		fmt.Fprintf(a.Out, "would move %s to the trash%s\n", req.Name, room)
@@ -324,8 +349,8 @@ func (a *App) removed(req *atollv1.DeleteVolumeRequest, r *atollv1.DeleteVolumeR
 
 // confirm asks on the terminal; without one it refuses.
 func (a *App) confirm(format string, args ...any) (bool, error) {
-	if !isTerminal(a.Err) {
-		return false, usagef("%s: say --yes to confirm, or -n to see what would happen", fmt.Sprintf(format, args...))
+	if !client.IsTerminal(a.Err) {
+		return false, client.Usagef("%s: pass --yes to confirm, or -n for a dry run", fmt.Sprintf(format, args...))
 	}
 	fmt.Fprintf(a.Err, format+" [y/N] ", args...)
 	var answer string
@@ -335,10 +360,10 @@ func (a *App) confirm(format string, args ...any) (bool, error) {
 	return strings.EqualFold(answer, "y") || strings.EqualFold(answer, "yes"), nil
 }
 
-// didYouMean adds the nearest name of a medium, or of a version of one that
+// DidYouMean adds the nearest name of a medium, or of a version of one that
 // exists, to a "does not exist".
-func (a *App) didYouMean(ctx context.Context, c *api.Client, what string, err error) error {
-	s, perr := parseSpec(what)
+func (a *App) DidYouMean(ctx context.Context, c *api.Client, what string, err error) error {
+	s, perr := ParseSpec(what)
 	if !errors.Is(err, atoll.ErrNotExist) || perr != nil {
 		return err
 	}
@@ -349,14 +374,14 @@ func (a *App) didYouMean(ctx context.Context, c *api.Client, what string, err er
 			return err
 		}
 		for _, v := range r.Msg.Volumes {
-			if v.Name == s.name {
+			if v.Name == s.Name {
 				return didYouMeanVersion(ctx, c, s, err)
 			}
 			names = append(names, v.Name)
 		}
 	}
-	if best := nearest(s.name, names); best != "" && best != s.name {
-		s.name = best
+	if best := nearest(s.Name, names); best != "" && best != s.Name {
+		s.Name = best
 		return api.WithHint(err, fmt.Sprintf("did you mean %q?", s))
 	}
 	return hintOr(err, `"atoll volume ls" lists the volumes`)
@@ -370,8 +395,8 @@ func hintOr(err error, hint string) error {
 	return api.WithHint(err, hint)
 }
 
-func didYouMeanVersion(ctx context.Context, c *api.Client, s spec, err error) error {
-	r, lerr := (&image{c: c, name: s.name}).list(ctx)
+func didYouMeanVersion(ctx context.Context, c *api.Client, s Spec, err error) error {
+	r, lerr := (&Image{C: c, Name: s.Name}).List(ctx)
 	if lerr != nil {
 		return err
 	}
@@ -379,10 +404,10 @@ func didYouMeanVersion(ctx context.Context, c *api.Client, s spec, err error) er
 	for _, v := range r.Versions {
 		names = append(names, versionName(v))
 	}
-	if best := nearest(s.version, names); s.version != "" && best != "" && best != s.version {
-		return api.WithHint(err, fmt.Sprintf("did you mean %q?", s.name+"@"+best))
+	if best := nearest(s.Version, names); s.Version != "" && best != "" && best != s.Version {
+		return api.WithHint(err, fmt.Sprintf("did you mean %q?", s.Name+"@"+best))
 	}
-	return hintOr(err, fmt.Sprintf(`"atoll volume versions %s" lists the versions`, s.name))
+	return hintOr(err, fmt.Sprintf(`"atoll volume versions %s" lists the versions`, s.Name))
 }
 
 // nearest returns the name that is at most two letters off, "" if there is none.
@@ -420,7 +445,7 @@ func editDistance(a, b string) int {
 func exactArgs(n int, want string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		if len(args) != n {
-			return usagef("want %s; got %d arguments", want, len(args))
+			return client.Usagef("want %s; got %d arguments", want, len(args))
 		}
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 func (a *App) volumeList() *cobra.Command {
@@ -26,7 +27,7 @@ func (a *App) volumeList() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return showList(a, &atollv1.ListVolumesResponse{Volumes: all}, all, func() {
+				return client.ShowList(&a.App, &atollv1.ListVolumesResponse{Volumes: all}, all, func() {
 					kept := a.kept(ctx, c, all)
 					a.printVolumes(all, long, kept)
 					a.hintKept(kept)
@@ -34,7 +35,7 @@ func (a *App) volumeList() *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&long, "long", "l", false, "also copies, owner and parent")
+	cmd.Flags().BoolVarP(&long, "long", "l", false, "also show replicas, owner and parent")
 	return cmd
 }
 
@@ -57,15 +58,15 @@ func (a *App) kept(ctx context.Context, c *api.Client, all []*atollv1.Volume) []
 // hintKept tells of room that no volume in a list accounts for.
 func (a *App) hintKept(kept []*atollv1.KeptMedium) {
 	for _, k := range kept {
-		a.hint("and %s", a.keptLine(k))
+		a.Hint("and %s", a.keptLine(k))
 	}
 }
 
 // keptLine says what a deleted volume takes, and why.
 func (a *App) keptLine(k *atollv1.KeptMedium) string {
-	room := "room not known yet"
+	room := "size not known yet"
 	if k.Bytes > 0 {
-		room = a.size(k.Bytes) + " in each copy"
+		room = a.Size(k.Bytes) + " per replica"
 	}
 	return fmt.Sprintf("%s of %s, which is deleted, for %s", room, k.Name, orDash(strings.Join(k.Clones, ", ")))
 }
@@ -75,11 +76,11 @@ func (a *App) printVolumes(all []*atollv1.Volume, long bool, kept []*atollv1.Kep
 	for _, v := range all {
 		mapped, versions := "-", "-" // of one that is not open nobody knows without opening it
 		if v.Open {
-			mapped, versions = a.size(v.GetMappedBytes()), fmt.Sprint(v.GetVersions())
+			mapped, versions = a.Size(v.GetMappedBytes()), fmt.Sprint(v.GetVersions())
 		}
-		row := []string{v.Name, a.size(v.SizeBytes), mapped, versions, fmt.Sprint(v.Connections), orDash(v.Server), ago(v.Created.AsTime())}
+		row := []string{v.Name, a.Size(v.SizeBytes), mapped, versions, fmt.Sprint(v.Connections), orDash(v.Server), client.Ago(v.Created.AsTime())}
 		if long {
-			row = []string{v.Name, a.size(v.SizeBytes), mapped, versions, fmt.Sprint(v.Replicas), orDash(v.Owner), orDash(v.Schedule), orDash(namedParent(v.Parent, all, kept))}
+			row = []string{v.Name, a.Size(v.SizeBytes), mapped, versions, fmt.Sprint(v.Replicas), orDash(v.Owner), orDash(v.Schedule), orDash(namedParent(v.Parent, all, kept))}
 		}
 		rows = append(rows, row)
 	}
@@ -87,9 +88,9 @@ func (a *App) printVolumes(all []*atollv1.Volume, long bool, kept []*atollv1.Kep
 	if long {
 		headers = []string{"NAME", ">SIZE", ">MAPPED", ">VERSIONS", ">COPIES", "OWNER", "SCHEDULE", "PARENT"}
 	}
-	a.table(headers, rows)
+	a.Table(headers, rows)
 	if len(rows) == 0 {
-		a.hint("no volumes yet; make one with: atoll volume create disk1 10G")
+		a.Hint("no volumes yet; create one with: atoll volume create disk1 10G")
 	}
 }
 
@@ -120,14 +121,14 @@ func (a *App) volumeInfo() *cobra.Command {
 	return &cobra.Command{
 		Use:     "info NAME[@VERSION]",
 		Aliases: []string{"show", "status"},
-		Short:   "Show all about a volume",
+		Short:   "Show details of a volume",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			v, err := a.volume(cmd, args[0], false)
+			v, err := a.Volume(cmd, args[0], false)
 			if err != nil {
 				return err
 			}
-			return a.show(v, func() { a.printVolume(v) })
+			return a.Show(v, func() { a.printVolume(v) })
 		},
 	}
 }
@@ -143,15 +144,15 @@ func (a *App) printVolume(v *atollv1.Volume) {
 	if v.Kind == kindFS.word || v.Kind == kindDB.word {
 		a.line("kind", "%s", v.Kind)
 	} else {
-		a.line("size", "%s", a.size(v.SizeBytes))
+		a.line("size", "%s", a.Size(v.SizeBytes))
 	}
-	if exact := exactSize(v.Properties, v.SizeBytes); exact != v.SizeBytes {
+	if exact := ExactSize(v.Properties, v.SizeBytes); exact != v.SizeBytes {
 		a.line("image size", "%d bytes", exact)
 	}
 	if v.Redundancy == "" || strings.HasPrefix(v.Redundancy, "replicas=") {
-		a.line("copies", "%d", v.Replicas)
+		a.line("replicas", "%d", v.Replicas)
 	} else {
-		a.line("redundancy", "%s, %s of what is not encoded yet", v.Redundancy, plural(int(v.Replicas), "copy", "copies"))
+		a.line("redundancy", "%s, %s of what is not encoded yet", v.Redundancy, plural(int(v.Replicas), "replica", "replicas"))
 	}
 	if v.Kind != kindFS.word && v.Kind != kindDB.word {
 		a.line("cache", "%s", v.Cache)
@@ -198,9 +199,9 @@ func versionsLine(v *atollv1.Volume) string {
 // printMeta prints what is kept beside the volume.
 func (a *App) printMeta(v *atollv1.Volume) {
 	for _, key := range sortedKeys(v.Properties) {
-		if name, ok := strings.CutPrefix(key, propMeta); ok {
+		if name, ok := strings.CutPrefix(key, PropMeta); ok {
 			a.line("meta", "%s = %s", name, v.Properties[key])
-		} else if key != propSize {
+		} else if key != PropSize {
 			a.line("property", "%s = %s", key, v.Properties[key])
 		}
 	}
@@ -209,16 +210,17 @@ func (a *App) printMeta(v *atollv1.Volume) {
 // printState prints what is known of a volume that is open.
 func (a *App) printState(v *atollv1.Volume) {
 	if v.Cache == "read-only" {
-		a.line("used", "%s", a.size(v.GetMappedBytes()))
+		a.line("used", "%s", a.Size(v.GetMappedBytes()))
 		return
 	}
 	switch _, err := atoll.ParseMediumID(strings.Split(v.Parent, "@")[0]); {
 	case v.KeptBytes > 0:
-		a.line("kept", "%s of deleted parents, until it is flattened or deleted", a.size(v.KeptBytes))
+		a.line("kept", "%s of deleted parents, until it is flattened or deleted", a.Size(v.KeptBytes))
 	case v.Parent != "" && err == nil: // by its id: it has no name any more
-		a.line("kept", "what it shares with its parent, which is removed; how much is not known yet")
+		a.line("kept", "data shared with its removed parent; size not known yet")
 	}
 	a.lineIf("server", v.Server)
+	a.printAttachments(v)
 	if !v.Open {
 		if v.ServedBy != "" {
 			a.line("state", "open on another server (process %s)", v.ServedBy)
@@ -228,20 +230,20 @@ func (a *App) printState(v *atollv1.Volume) {
 		return
 	}
 	a.line("state", "open, epoch %d, %s", v.Epoch, count(int(v.Connections), "connection"))
-	a.line("mapped", "%s", a.size(v.GetMappedBytes()))
+	a.line("mapped", "%s", a.Size(v.GetMappedBytes()))
 	live := ""
 	if v.GetLiveBytes() > 0 {
-		live = a.size(v.GetLiveBytes()) + " of it live at the last checkpoint, "
+		live = a.Size(v.GetLiveBytes()) + " of it live at the last checkpoint, "
 	}
-	a.line("log", "%s in %s, %skept %s", a.size(v.GetLogBytes()), count(int(v.GetSegments()), "segment"), live, count(int(v.Replicas), "time"))
+	a.line("log", "%s in %s, %skept %s", a.Size(v.GetLogBytes()), count(int(v.GetSegments()), "segment"), live, count(int(v.Replicas), "time"))
 	if v.RawBytes != nil && strings.HasPrefix(v.Redundancy, "ec=") {
-		a.line("stored", "%s on all nodes, %s of the log coded", a.size(v.GetRawBytes()), a.size(v.GetCodedBytes()))
+		a.line("stored", "%s on all nodes, %s of the log coded", a.Size(v.GetRawBytes()), a.Size(v.GetCodedBytes()))
 	}
 	if v.GetReclaimableBytes() > 0 {
-		a.line("reclaimable", "%s", a.size(v.GetReclaimableBytes()))
+		a.line("reclaimable", "%s", a.Size(v.GetReclaimableBytes()))
 	}
 	if v.GetShortSegments() > 0 {
-		a.line("short", "%s missing or not verified yet", plural(int(v.GetShortSegments()), "copy", "copies"))
+		a.line("short", "%s missing or not verified yet", plural(int(v.GetShortSegments()), "replica", "replicas"))
 	}
 }
 
@@ -263,16 +265,16 @@ func (a *App) volumeURL() *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
 		Use:     "url NAME[@VERSION]",
-		Short:   "Print the NBD address of a volume or version for other tools",
+		Short:   "Print the NBD URL of a volume or version",
 		Example: "  nbdinfo \"$(atoll volume url disk1)\"\n  qemu-img info \"$(atoll volume url disk1)\"",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			v, err := a.volume(cmd, args[0], false)
+			v, err := a.Volume(cmd, args[0], false)
 			if err != nil {
 				return err
 			}
-			if a.output != "table" {
-				return a.json(v)
+			if a.Output != "table" {
+				return a.JSON(v)
 			}
 			if len(v.Urls) == 0 {
 				return fmt.Errorf("url of %s: %w", v.Name, noAddress())
@@ -286,6 +288,6 @@ func (a *App) volumeURL() *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "all addresses, not only the best")
+	cmd.Flags().BoolVar(&all, "all", false, "print all URLs, not only the preferred one")
 	return cmd
 }

@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -21,32 +20,28 @@ func (r *repairer) apart() {
 	}
 	for _, set := range r.sets {
 		members, active := p.members(set)
-		if !active || !set.Retired || len(set.Moves) > 0 || p.legal(members) {
+		if !active || len(set.Moves) > 0 || p.legal(members) || !set.Retired && slices.Contains(r.sizes, len(members)) {
 			continue
 		}
-		var old atoll.NodeID
-		var worst [2]int
-		for _, id := range set.Nodes {
-			if near := r.nearness(others(set.Nodes, id), r.st.Nodes[id]); old == 0 || nearer(near, worst) {
-				old, worst = id, near
-			}
-		}
-		if len(r.out.Start) < movesPerPlan {
-			r.startFarther(want{set, old, catalog.MoveApart, len(set.Nodes)}, worst)
+		if old, is := r.misplaced(set, takes); is && len(r.out.Start) < movesPerPlan {
+			r.start(want{set, old, catalog.MoveApart, len(set.Nodes)})
 		}
 	}
 }
 
-// startFarther starts a move if there is a new member that is farther from the
-// others than the old one.
-func (r *repairer) startFarther(w want, than [2]int) {
-	stay := others(w.set.Nodes, w.old)
-	for _, n := range r.nodes {
-		if takes(n) && !slices.Contains(w.set.Nodes, n.ID) && nearer(than, r.nearness(stay, n)) {
-			r.start(w)
-			return
+// misplaced returns the member of a set that is nearest to the others, and whether some
+// candidate would be farther from them.
+func (r *repairer) misplaced(set catalog.Copyset, candidate func(catalog.Node) bool) (old atoll.NodeID, is bool) {
+	var worst [2]int
+	for _, id := range set.Nodes {
+		if near := r.nearness(others(set.Nodes, id), r.st.Nodes[id]); old == 0 || nearer(near, worst) {
+			old, worst = id, near
 		}
 	}
+	stay := others(set.Nodes, old)
+	return old, slices.ContainsFunc(r.nodes, func(n catalog.Node) bool {
+		return candidate(n) && !slices.Contains(set.Nodes, n.ID) && nearer(worst, r.nearness(stay, n))
+	})
 }
 
 // nearer reports whether a is nearer to others than b, as nearness tells.
@@ -72,33 +67,51 @@ func (h *judge) domains() {
 		return
 	}
 	p := newPlacer(nodes, nil)
+	h.spread(p)
 	wanted := slices.Sorted(maps.Keys(h.st.Copies))
 	for _, size := range wanted {
 		l := p.limit(size)
 		switch {
 		case size > len(nodes) || size < 2:
 		case l.host > 1:
-			h.notes = append(h.notes, fmt.Sprintf("%d copies on %d hosts: some host has %d of them; add nodes on other hosts", size, len(hosts), l.host))
+			h.add(note, "few-hosts", fixHosts, "%d replicas on %d hosts: some host has %d of them; add nodes on other hosts", size, len(hosts), l.host).Object = fmt.Sprint("replicas=", size)
 		case l.rack > 1 && len(racks) > 1:
-			h.notes = append(h.notes, fmt.Sprintf("%d copies in %d racks: some rack has %d of them", size, len(racks), l.rack))
+			h.add(note, "few-racks", `join a server in another rack: "atoll server --join ADDRESS --rack NAME"`,
+				"%d replicas in %d racks: some rack has %d of them", size, len(racks), l.rack).Object = fmt.Sprint("replicas=", size)
 		}
 	}
-	codes := slices.SortedFunc(maps.Keys(h.st.Codes), func(a, b catalog.Code) int {
-		return cmp.Or(cmp.Compare(a.Data, b.Data), cmp.Compare(a.Parity, b.Parity))
-	})
-	for _, c := range codes {
-		host, most := h.crowded(c)
-		if most > c.Parity {
-			h.degraded = append(h.degraded, fmt.Sprintf("host %s holds up to %d shards of what media keep as %d+%d: its loss would make them unreadable; add nodes on other hosts",
-				host, most, c.Data, c.Parity))
+	for _, c := range sortedCodes(h.st) {
+		if host, most := h.crowded(c); most > c.Parity {
+			h.add(degraded, "shards-on-one-host", fixHosts, "host %s holds up to %d shards of media with %v: its loss would make them unreadable",
+				host, most, c).Object = "ec=" + c.String()
 		}
+	}
+}
+
+// spread counts the copysets whose members share a host or rack although they need not.
+// Without media they hold nothing.
+func (h *judge) spread(p *placer) {
+	if len(h.st.Copies) == 0 {
+		return
+	}
+	r, near := &repairer{st: h.st, nodes: p.nodes}, 0
+	for _, set := range h.st.Copysets {
+		if members, active := p.members(set); active && !p.legal(members) {
+			if _, is := r.misplaced(set, func(catalog.Node) bool { return true }); is {
+				near++
+			}
+		}
+	}
+	if near > 0 {
+		h.add(degraded, "replicas-not-spread", `they are moved apart automatically while all nodes are up and have free space; "atoll node ls" shows the progress`,
+			"%d %s replicas on one host or rack that belong on different ones", near, plural(near, "copyset has", "copysets have"))
 	}
 }
 
 // crowded returns the host with most shards of one set of a code.
 func (h *judge) crowded(c catalog.Code) (host string, most int) {
 	for _, set := range h.st.Copysets {
-		if len(set.Nodes) != c.Data+c.Parity || h.st.Copies[len(set.Nodes)] || set.Retired {
+		if len(set.Nodes) != c.Data+c.Parity {
 			continue
 		}
 		count := map[string]int{}

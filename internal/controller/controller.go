@@ -20,7 +20,7 @@ import (
 const office = "controller"
 
 // defaultCopies is the size of copysets that are made before any medium asks.
-const defaultCopies = 3
+const defaultCopies = catalog.DefaultReplicas
 
 const (
 	settle      = 100 * time.Millisecond // changes come in groups: nodes at start
@@ -183,7 +183,7 @@ func (c *Controller) place(ctx context.Context, st *catalog.State) (more bool, e
 		}
 	}
 	if len(p.Make) > 0 {
-		c.log.InfoContext(ctx, "copysets made", "count", len(p.Make))
+		c.log.InfoContext(ctx, "copysets created", "count", len(p.Make))
 	}
 	return p.More, nil
 }
@@ -250,7 +250,7 @@ func (c *Controller) advance(ctx context.Context, m catalog.Medium) error {
 			}
 			return err
 		}
-		c.log.InfoContext(ctx, "medium not in use any more", "medium", m.ID, "name", m.Name)
+		c.log.InfoContext(ctx, "medium no longer in use", "medium", m.ID, "name", m.Name)
 	}
 	return c.deleteMedium(ctx, m)
 }
@@ -260,7 +260,7 @@ func (c *Controller) deleteMedium(ctx context.Context, m catalog.Medium) error {
 	atoll.Assert(m.State == catalog.MediumDeleting, "delete medium %v in state %q", m.ID, m.State)
 	copies, err := c.nodes.List(ctx, m.ID)
 	if err != nil {
-		return fmt.Errorf("wait for every node to say what it holds: %w", err)
+		return fmt.Errorf("wait for every node to report its segments: %w", err)
 	}
 	head, err := c.cat.AcquireDeleting(ctx, m.ID, c.session)
 	if err != nil {
@@ -288,7 +288,7 @@ func (c *Controller) deleteMedium(ctx context.Context, m catalog.Medium) error {
 		c.log.InfoContext(ctx, "segment deleted", "seg", seg, "epoch", head.Epoch, "name", m.Name)
 	}
 	if copies, err = c.nodes.List(ctx, m.ID); err != nil {
-		return fmt.Errorf("wait for every node to say that it holds nothing: %w", err)
+		return fmt.Errorf("wait for every node to confirm the deletion: %w", err)
 	}
 	if len(copies) > 0 {
 		return fmt.Errorf("node %v still holds segment %v: %w", copies[0].Node, copies[0].Seg, atoll.ErrBusy)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/stream"
 	"github.com/atollstore/atoll/internal/wire"
 )
@@ -84,7 +85,7 @@ func (f *fakeNodes) set(id atoll.NodeID, down bool) {
 type rig struct {
 	t     *testing.T
 	ctx   context.Context
-	mem   *catalog.Memory
+	mem   *kv.Memory
 	cat   [2]*catalog.Catalog
 	ses   [2]*catalog.Session
 	ctl   [2]*Controller
@@ -92,7 +93,7 @@ type rig struct {
 }
 
 func newRig(t *testing.T) *rig {
-	r := &rig{t: t, ctx: t.Context(), mem: catalog.NewMemory(catalog.MemoryOptions{}),
+	r := &rig{t: t, ctx: t.Context(), mem: kv.NewMemory(kv.MemoryOptions{}),
 		nodes: &fakeNodes{held: map[atoll.NodeID][]atoll.SegmentID{}, down: map[atoll.NodeID]bool{}}}
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
 	for i, name := range []string{"a", "b"} {
@@ -344,22 +345,22 @@ func TestHealth(t *testing.T) {
 	}{
 		{func(*catalog.State) {}, Healthy, ""},
 		{func(s *catalog.State) { change(s, 2, func(n *catalog.Node) { n.Up = false }) }, Degraded,
-			"node 2 (h) is down; 2 nodes take writes, some media want 3 copies"},
+			"node 2 (h) is down; 2 nodes accept writes, some media need 3 replicas"},
 		{func(s *catalog.State) { change(s, 2, func(n *catalog.Node) { n.Report.ReadOnly = true }) }, Degraded,
-			"node 2 (h) is read-only after an I/O error; 2 nodes take writes, some media want 3 copies"},
+			"node 2 (h) is read-only after an I/O error; 2 nodes accept writes, some media need 3 replicas"},
 		{func(s *catalog.State) { change(s, 2, func(n *catalog.Node) { n.State = catalog.NodeRemoved }) }, Degraded,
-			"2 nodes take writes, some media want 3 copies"},
+			"2 nodes accept writes, some media need 3 replicas"},
 		{func(s *catalog.State) { clear(s.Leaders) }, Degraded, "no controller is elected"},
 		{func(s *catalog.State) {
 			for id := range s.Nodes {
 				change(s, id, func(n *catalog.Node) { n.Report.Full = true })
 			}
-		}, Critical, "no storage node takes writes; nodes [1 2 3] are full"},
+		}, Critical, "no storage node accepts writes; nodes [1 2 3] are full"},
 		{func(s *catalog.State) {
 			for id := range s.Nodes {
 				change(s, id, func(n *catalog.Node) { n.Up = false })
 			}
-		}, Critical, "no storage node takes writes; 1 copyset has no node that is up: what only they hold cannot be read; nodes [1 2 3] are down"},
+		}, Critical, "no storage node accepts writes; 1 copyset has no node that is up: data stored only there cannot be read; nodes [1 2 3] are down"},
 		{func(s *catalog.State) { clear(s.Nodes); clear(s.Copysets) }, Critical, "no storage nodes are active"},
 	} {
 		st := base()

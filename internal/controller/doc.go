@@ -26,8 +26,8 @@
 //
 //   - D4: A member of a copyset is replaced when its node is down for longer than
 //     RepairAfter, not counting time in which no server ran; at once when it is
-//     removed, drained or reports errors; after ten seconds when only one other
-//     copy of the set can be read. A set with fewer members than
+//     removed, drained or reports errors; after ten seconds when the set has
+//     no redundancy left: one replica, or just the shards that its code needs. A set with fewer members than
 //     any medium wants gets one more. The most endangered set comes first. Never
 //     are all members on their way out: the last goes when the others are in.
 //     The new member is as far from the others as can be (rack, host), then the
@@ -52,6 +52,10 @@
 //
 //   - D8: Which server is to have a medium open is decided by the rules O1 to O3
 //     (owners.go).
+//
+//   - D9: A medium that got fewer replicas than the default only because nodes were
+//     few gets more as nodes join. When no medium wants the old number any more, the
+//     copysets of that size grow by D4; else the medium's primary moves its data.
 //
 // Copysets of K+M members, for the codes that media want, are made and repaired
 // like any others.

@@ -3,6 +3,7 @@ package controller
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -26,7 +27,7 @@ func Events(old, now *catalog.State) []catalog.Event {
 			add("node", "", name, "is %s now", n.State)
 		case is == before:
 		case is == "":
-			add("node", "", name, "is well again")
+			add("node", "", name, "is healthy again")
 		default:
 			add("node", "warn", name, "%s", is)
 		}
@@ -38,11 +39,13 @@ func Events(old, now *catalog.State) []catalog.Event {
 	}
 	for id, p := range old.Processes {
 		if _, is := now.Processes[id]; !is {
-			add("server", "warn", p.Host, "server stopped, or was not heard of any more (%s, pid %d)", p.API, p.PID)
+			add("server", "warn", p.Host, "server stopped or its lease expired (%s, pid %d)", p.API, p.PID)
 		}
 	}
 	out = append(out, moveEvents(old, now)...)
-	if a, b := Health(old).Grade, Health(now); a != b.Grade {
+	a, b := Health(old), Health(now)
+	out = append(out, ProblemEvents(a.Problems, b.Problems)...)
+	if a.Grade != b.Grade {
 		level, why := "warn", ""
 		if b.Grade == Healthy {
 			level = ""
@@ -57,6 +60,26 @@ func Events(old, now *catalog.State) []catalog.Event {
 	return out
 }
 
+// ProblemEvents tells which problems began and which ended between two lists. Those of
+// nodes are left out, as each node has events of its own.
+func ProblemEvents(old, now []catalog.Problem) (out []catalog.Event) {
+	only := func(list, other []catalog.Problem) []catalog.Problem {
+		return slices.DeleteFunc(slices.Clone(list), func(p catalog.Problem) bool {
+			return strings.HasPrefix(p.Code, "node-") || slices.ContainsFunc(other, func(q catalog.Problem) bool { return keyOf(q) == keyOf(p) })
+		})
+	}
+	levels := [...]string{"", "warn", "error"}
+	for _, p := range only(now, old) {
+		out = append(out, catalog.Event{Kind: "health", Level: levels[weight(p)], Text: p.Text + "; fix: " + p.Fix})
+	}
+	for _, p := range only(old, now) {
+		if p.Severity != note {
+			out = append(out, catalog.Event{Kind: "health", Text: "resolved: " + p.Text})
+		}
+	}
+	return out
+}
+
 // wellness says what is wrong with a node, empty for nothing.
 func wellness(n catalog.Node) string {
 	switch {
@@ -65,7 +88,7 @@ func wellness(n catalog.Node) string {
 	case n.Report.Silent:
 		return "does not answer"
 	case n.Report.ReadOnly:
-		return "had disk errors and takes no more writes"
+		return "had disk errors and is read-only"
 	case n.Report.Full:
 		return "is full"
 	}
@@ -95,16 +118,16 @@ func moveEvents(old, now *catalog.State) []catalog.Event {
 		if l.old != 0 {
 			from = fmt.Sprintf("node %d", l.old)
 		}
-		out = append(out, catalog.Event{Kind: "move", Object: fmt.Sprintf("node %d", l.new), Text: fmt.Sprintf("%s of %s (%s)", text, from, l.why)})
+		out = append(out, catalog.Event{Kind: "move", Object: fmt.Sprintf("node %d", l.new), Text: fmt.Sprintf("%s %s (%s)", text, from, l.why)})
 	}
 	for l := range after {
 		if before[l] == 0 {
-			add(l, "begins to take the place")
+			add(l, "starts replacing")
 		}
 	}
 	for l := range before {
 		if after[l] == 0 {
-			add(l, "has taken, or gave up, the place")
+			add(l, "finished or abandoned replacing")
 		}
 	}
 	slices.SortFunc(out, func(a, b catalog.Event) int {

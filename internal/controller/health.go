@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -16,57 +17,114 @@ type Grade string
 
 // Grades.
 const (
-	Healthy  Grade = "healthy"
+	Healthy  Grade = "healthy"  // every medium can be read and written, and has its redundancy
 	Degraded Grade = "degraded" // everything works, with less in reserve
-	Critical Grade = "critical" // some data cannot be read, or nothing can be written
+	Critical Grade = "critical" // some data cannot be read or written
 )
 
-// Summary is the health of the cluster and why it is not better. Reasons are
-// sentences without a full stop, the worst first.
+// Summary is the health of the cluster and why it is not better.
 type Summary struct {
-	Grade   Grade    `json:"grade"`
-	Reasons []string `json:"reasons,omitempty"`
-	Notes   []string `json:"notes,omitempty"` // what could be better, and takes nothing from the grade
+	Grade    Grade             `json:"grade"`
+	Problems []catalog.Problem `json:"problems,omitempty"` // the worst first
+	Reasons  []string          `json:"reasons,omitempty"`  // the texts of those that lower the grade
+	Notes    []string          `json:"notes,omitempty"`    // the texts of the others
 }
 
-// Health judges the cluster by its state: what nodes say of themselves and who
-// is missing. It is a pure function. It cannot see damage that no node has
-// reported.
+// Health judges the cluster by its state: what nodes and servers report, who is missing,
+// and the defects found in media. It is a pure function, and the one source of status,
+// doctor, /healthz, events and metrics.
 func Health(st *catalog.State) Summary {
 	h := &judge{st: st}
 	if st.Restored != nil {
-		h.critical = append(h.critical, "the metadata come from a backup and are being compared with the nodes; volumes open when all nodes are there")
+		h.add(critical, "restoring", `start the servers of all nodes ("atoll node ls")`,
+			"the metadata was restored from a backup and is being reconciled with the nodes; media open once all nodes are up")
 	}
 	h.nodes()
 	h.copysets()
 	h.moves()
 	h.domains()
-	if slow, usual := st.Slow(); len(slow) > 0 {
-		for _, id := range slow {
-			n := st.Nodes[id]
-			h.notes = append(h.notes, fmt.Sprintf("node %v (%s) takes %v for a small request, others %v: new segments go elsewhere",
-				id, n.Host, n.Report.Latency.Round(100*time.Microsecond), usual.Round(100*time.Microsecond)))
+	h.slow()
+	h.defects()
+	if st.Leaders[office].IsZero() {
+		h.add(degraded, "no-leader", `start a server with the controller role ("atoll controller ls")`, "no controller is elected")
+	}
+	byID := func(a, b atoll.UUID) int { return slices.Compare(a[:], b[:]) }
+	for _, id := range slices.SortedFunc(maps.Keys(st.Processes), byID) {
+		h.problems = append(h.problems, st.Processes[id].Problems...)
+	}
+	return Summarize(h.problems)
+}
+
+// Summarize sorts problems, the worst first, and grades them. Of those with the same code
+// and object it keeps the first.
+func Summarize(problems []catalog.Problem) Summary {
+	s := Summary{Grade: Healthy}
+	seen := map[problemKey]bool{}
+	for _, p := range problems {
+		if !seen[keyOf(p)] {
+			seen[keyOf(p)] = true
+			s.Problems = append(s.Problems, p)
 		}
 	}
-	if st.Leaders[office].IsZero() {
-		h.degraded = append(h.degraded, "no controller is elected")
+	slices.SortStableFunc(s.Problems, func(a, b catalog.Problem) int { return cmp.Compare(weight(b), weight(a)) })
+	for _, p := range s.Problems {
+		if p.Severity == note {
+			s.Notes = append(s.Notes, p.Text)
+			continue
+		}
+		s.Reasons = append(s.Reasons, p.Text)
+		if p.Severity == critical {
+			s.Grade = Critical
+		} else if s.Grade == Healthy {
+			s.Grade = Degraded
+		}
 	}
-	switch {
-	case len(h.critical) > 0:
-		return Summary{Critical, append(h.critical, h.degraded...), h.notes}
-	case len(h.degraded) > 0:
-		return Summary{Degraded, h.degraded, h.notes}
+	return s
+}
+
+const (
+	note     = catalog.SeverityNote
+	degraded = catalog.SeverityDegraded
+	critical = catalog.SeverityCritical
+)
+
+// problemKey identifies a problem over time.
+type problemKey struct{ code, object string }
+
+func keyOf(p catalog.Problem) problemKey { return problemKey{p.Code, p.Object} }
+
+// weight orders severities. One that a newer server reports counts as degraded.
+func weight(p catalog.Problem) int {
+	switch p.Severity {
+	case note:
+		return 0
+	case critical:
+		return 2
 	}
-	return Summary{Grade: Healthy, Notes: h.notes}
+	return 1
 }
 
 // tightUse is how full a node is when status begins to warn.
 const tightUse = 0.85
 
+// Advice that several problems share.
+const (
+	fixSpace = `delete data and run "atoll trash purge", or add a disk: "atoll node add DIR"`
+	fixNodes = `bring back the nodes that "atoll node ls" shows as not up, or add a disk: "atoll node add DIR"`
+	fixHosts = `join a server on another host: "atoll token create", then "atoll server --join"`
+	fixWait  = `repair is automatic while there are nodes with free space; "atoll node ls" shows its progress`
+)
+
+// judge holds one run of Health.
 type judge struct {
-	st                 *catalog.State
-	critical, degraded []string
-	notes              []string
+	st       *catalog.State
+	problems []catalog.Problem
+}
+
+// add appends a problem and returns it, valid until the next call.
+func (h *judge) add(severity catalog.Severity, code, fix, format string, args ...any) *catalog.Problem {
+	h.problems = append(h.problems, catalog.Problem{Code: code, Severity: severity, Text: fmt.Sprintf(format, args...), Fix: fix})
+	return &h.problems[len(h.problems)-1]
 }
 
 func (h *judge) nodes() {
@@ -96,67 +154,100 @@ func (h *judge) nodes() {
 			full = append(full, id)
 		case n.State == catalog.NodeActive:
 			writable++
-			if use(n) >= tightUse {
+			if n.Report.Total > 0 && use(n) >= tightUse { // 0 before its first report
 				tight = append(tight, id)
 			}
 		}
 	}
 	if len(tight) > 0 {
-		h.notes = append(h.notes, fmt.Sprintf("%s more than %.0f %% full: at %d %% writes of new data fail; delete something, or add a node",
-			plural(len(tight), fmt.Sprintf("node %v is", tight[0]), fmt.Sprintf("nodes %v are", tight)), 100*tightUse, atoll.HighWaterPercent))
+		h.add(note, "space-low", fixSpace, "%s more than %.0f %% full: writes of new data will soon fail",
+			plural(len(tight), fmt.Sprintf("node %v is", tight[0]), fmt.Sprintf("nodes %v are", tight)), 100*tightUse)
 	}
-	if active == 0 {
-		h.critical = append(h.critical, "no storage nodes are active")
-	} else if writable == 0 {
-		h.critical = append(h.critical, "no storage node takes writes")
+	h.group(down, "node-down", "is down", "are down", `start its server and mount its disk; if it is lost: "atoll node remove NODE"`)
+	h.group(silent, "node-silent", "does not answer", "do not answer", `check the disk and the kernel's log, then restart its server; if the disk is bad: "atoll node remove NODE"`)
+	h.group(readOnly, "node-read-only", "is read-only after an I/O error", "are read-only after I/O errors", `replace the disk: "atoll node add DIR", "atoll node drain NODE --wait", "atoll node remove NODE"`)
+	h.group(full, "node-full", "is full", "are full", fixSpace)
+	h.group(draining, "node-draining", "is draining", "are draining", `"atoll node remove NODE" when it is empty, or "atoll node undrain NODE"`)
+	h.group(damaged, "scrub-damage", "has damaged replicas that could not be repaired yet", "have damaged replicas that could not be repaired yet", `"atoll verify" repairs what it can and names the media that are affected`)
+	fix := fixNodes
+	if len(full) > 0 {
+		fix = fixSpace
 	}
-	h.group(down, "is down", "are down")
-	h.group(silent, "does not answer", "do not answer")
-	h.group(readOnly, "is read-only after an I/O error", "are read-only after I/O errors")
-	h.group(full, "is full", "are full")
-	h.group(draining, "is draining", "are draining")
-	h.group(damaged, "has damaged copies that could not be repaired yet", "have damaged copies that could not be repaired yet")
+	h.writers(active, writable, fix)
+}
+
+// writers compares the nodes that take writes with what media want.
+func (h *judge) writers(active, writable int, fix string) {
+	switch {
+	case active == 0:
+		h.add(critical, "no-writes", `add a disk: "atoll node add DIR"`, "no storage nodes are active")
+		return
+	case writable == 0:
+		h.add(critical, "no-writes", fix, "no storage node accepts writes")
+		return
+	}
+	take := fmt.Sprintf("%d %s", writable, plural(writable, "node accepts writes", "nodes accept writes"))
+	for _, c := range sortedCodes(h.st) {
+		if n := c.Data + c.Parity; writable < n {
+			h.add(degraded, "too-few-for-code", fix, "%s, some media need %d for their shards: their new data is not erasure-coded until then", take, n)
+			break
+		}
+	}
 	want := 0
 	for n := range h.st.Copies {
 		want = max(want, n)
 	}
-	for _, c := range slices.SortedFunc(maps.Keys(h.st.Codes), func(a, b catalog.Code) int { return cmp.Compare(a.Data+a.Parity, b.Data+b.Parity) }) {
-		if n := c.Data + c.Parity; writable > 0 && writable < n {
-			h.degraded = append(h.degraded, fmt.Sprintf("%d %s, some media want shards on %d: what they write is not encoded until then",
-				writable, plural(writable, "node takes writes", "nodes take writes"), n))
-			break
-		}
-	}
-	if writable > 0 && writable < want {
-		h.degraded = append(h.degraded, fmt.Sprintf("%d %s, some media want %d copies",
-			writable, plural(writable, "node takes writes", "nodes take writes"), want))
+	switch {
+	case writable < want-1: // a writer goes on with one replica less, not with two
+		h.add(critical, "no-writes", fix, "%s: media with %d replicas cannot be written", take, want)
+	case writable < want:
+		h.add(degraded, "too-few-nodes", fix, "%s, some media need %d replicas", take, want)
 	}
 }
 
-// group adds a reason that names the nodes.
-func (h *judge) group(ids []atoll.NodeID, one, many string) {
-	switch len(ids) {
-	case 0:
-	case 1:
-		h.degraded = append(h.degraded, fmt.Sprintf("node %v (%s) %s", ids[0], h.st.Nodes[ids[0]].Host, one))
-	default:
-		h.degraded = append(h.degraded, fmt.Sprintf("nodes %v %s", ids, many))
+// group adds a problem that names the nodes. NODE in fix stands for the first of them.
+func (h *judge) group(ids []atoll.NodeID, code, one, many, fix string) {
+	if len(ids) == 0 {
+		return
+	}
+	fix = strings.ReplaceAll(fix, "NODE", ids[0].String())
+	if len(ids) == 1 {
+		h.add(degraded, code, fix, "node %v (%s) %s", ids[0], h.st.Nodes[ids[0]].Host, one)
+	} else {
+		h.add(degraded, code, fix, "nodes %v %s", ids, many)
 	}
 }
 
-// moves tells of members that are lost and have no successor yet.
+// slow notes the nodes that take much longer than the others.
+func (h *judge) slow() {
+	slow, usual := h.st.Slow()
+	for _, id := range slow {
+		n := h.st.Nodes[id]
+		h.add(note, "node-slow", fmt.Sprintf(`check its disk; to stop using it: "atoll node drain %v"`, id),
+			"node %v (%s) takes %v for a small request, others %v: new segments go elsewhere",
+			id, n.Host, n.Report.Latency.Round(100*time.Microsecond), usual.Round(100*time.Microsecond)).Object = "node " + id.String()
+	}
+}
+
+// moves counts the copysets that lack a member: one was lost, or they were made with too
+// few. Without media they hold nothing.
 func (h *judge) moves() {
-	lost := 0
+	if len(h.st.Copies) == 0 {
+		return
+	}
+	copies, sizes := wantedSizes(h.st)
+	lost := func(id atoll.NodeID) bool { return h.st.Nodes[id].State == catalog.NodeRemoved }
+	replaces := func(m catalog.Move) bool { return m.Why == catalog.MoveLost || m.Why == catalog.MoveErrors }
+	short, largest := 0, slices.Max(append([]int{0}, sizes...))
 	for _, set := range h.st.Copysets {
-		for _, m := range set.Moves {
-			if m.Why == catalog.MoveLost || m.Why == catalog.MoveErrors {
-				lost++
-				break
-			}
+		// Without nodes enough for its size, writers names the cause.
+		removed := slices.ContainsFunc(set.Nodes, lost) && len(set.Nodes) <= largest
+		if removed || tooSmall(set, copies, sizes) || slices.ContainsFunc(set.Moves, replaces) {
+			short++
 		}
 	}
-	if lost > 0 {
-		h.degraded = append(h.degraded, fmt.Sprintf("%d %s a copy less than wanted, which is being made anew", lost, plural(lost, "copyset has", "copysets have")))
+	if short > 0 {
+		h.add(degraded, "replicas-missing", fixWait, "%d %s fewer replicas than wanted", short, plural(short, "copyset has", "copysets have"))
 	}
 }
 
@@ -164,43 +255,35 @@ func (h *judge) moves() {
 func (h *judge) copysets() {
 	dark, torn := 0, 0
 	for _, set := range h.st.Copysets {
-		readable := func(id atoll.NodeID) bool { return h.st.Nodes[id].Up && !h.st.Nodes[id].Report.Silent }
-		n := 0
-		for _, id := range set.Nodes {
-			if readable(id) {
-				n++
-			}
-		}
-		if n == 0 {
+		if n := readableMembers(h.st, set); n == 0 {
 			dark++
-		} else if n < h.needs(len(set.Nodes)) {
+		} else if n < needs(h.st, set) {
 			torn++
 		}
 	}
+	const fix = `start the servers of the nodes that "atoll node ls" shows as down, and mount their disks`
 	if torn > 0 {
-		h.critical = append(h.critical, fmt.Sprintf("%d %s of shards too few nodes that are up: what only they hold cannot be read",
-			torn, plural(torn, "copyset has", "copysets have")))
+		h.add(critical, "shards-unreadable", fix, "%d %s too few nodes up for erasure-coded data to be read",
+			torn, plural(torn, "copyset has", "copysets have"))
 	}
 	if dark > 0 {
-		h.critical = append(h.critical, fmt.Sprintf("%d %s no node that is up: what only they hold cannot be read",
-			dark, plural(dark, "copyset has", "copysets have")))
+		h.add(critical, "data-unreadable", fix, "%d %s no node that is up: data stored only there cannot be read",
+			dark, plural(dark, "copyset has", "copysets have"))
 	}
 }
 
-// needs returns how many members a set of so many needs at least for what it
-// holds to be read: those of copies one.
-func (h *judge) needs(size int) int {
-	least := 0
-	for c := range h.st.Codes {
-		if c.Data+c.Parity == size && (least == 0 || c.Data < least) {
-			least = c.Data
+func readableMembers(st *catalog.State, set catalog.Copyset) (n int) {
+	for _, id := range set.Nodes {
+		if readable(st.Nodes[id]) {
+			n++
 		}
 	}
-	if h.st.Copies[size] || size == defaultCopies || least == 0 {
-		return 1
-	}
-	return least
+	return n
 }
+
+// needs returns how many members of a set must be readable for all that it may hold to be
+// read. Replicas and shards share the sets of a size, so a code of that size decides.
+func needs(st *catalog.State, set catalog.Copyset) int { return max(1, st.DataShards(len(set.Nodes))) }
 
 func plural(n int, one, many string) string {
 	if n == 1 {
@@ -209,11 +292,11 @@ func plural(n int, one, many string) string {
 	return many
 }
 
-func sortedNodes(st *catalog.State) []atoll.NodeID {
-	ids := make([]atoll.NodeID, 0, len(st.Nodes))
-	for id := range st.Nodes {
-		ids = append(ids, id)
-	}
-	slices.Sort(ids)
-	return ids
+func sortedNodes(st *catalog.State) []atoll.NodeID { return slices.Sorted(maps.Keys(st.Nodes)) }
+
+// sortedCodes returns the codes that media want, the narrowest first.
+func sortedCodes(st *catalog.State) []catalog.Code {
+	return slices.SortedFunc(maps.Keys(st.Codes), func(a, b catalog.Code) int {
+		return cmp.Or(cmp.Compare(a.Data+a.Parity, b.Data+b.Parity), cmp.Compare(a.Data, b.Data))
+	})
 }

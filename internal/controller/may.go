@@ -46,7 +46,7 @@ func MayDrain(st *catalog.State, id, heir atoll.NodeID) error {
 		return fmt.Errorf("drain node %v: %w", id, atoll.ErrNotExist)
 	}
 	if h, is := st.Nodes[heir]; heir != 0 && (!is || !takes(h) || heir == id) {
-		return fmt.Errorf("drain node %v: node %v cannot take its place: %w", id, heir, atoll.ErrInvalid)
+		return fmt.Errorf("drain node %v: node %v cannot replace it: %w", id, heir, atoll.ErrInvalid)
 	}
 	var room int64
 	others := 0
@@ -58,12 +58,12 @@ func MayDrain(st *catalog.State, id, heir atoll.NodeID) error {
 	}
 	for _, set := range st.Copysets {
 		if slices.Contains(set.Nodes, id) && len(set.Nodes) > others {
-			return fmt.Errorf("drain node %v: there are copysets of %d nodes, and only %d others that take copies; add a node first: %w",
+			return fmt.Errorf("drain node %v: there are copysets of %d nodes, and only %d other nodes accept data; add a node first: %w",
 				id, len(set.Nodes), others, atoll.ErrUnavailable)
 		}
 	}
 	if used := n.Report.Total - n.Report.Free - n.Report.Stray; n.Up && used > room/10*9 {
-		return fmt.Errorf("drain node %v: it holds %s, the others have room for %s; add a node first: %w",
+		return fmt.Errorf("drain node %v: it holds %s, the other nodes have %s free; add a node first: %w",
 			id, atoll.FormatSize(used), atoll.FormatSize(room), atoll.ErrNoSpace)
 	}
 	return nil
@@ -81,8 +81,11 @@ func MayRemove(st *catalog.State, id atoll.NodeID) error {
 			continue
 		}
 		in++
-		other := func(m atoll.NodeID) bool { return m != id && readable(st.Nodes[m]) }
-		if !slices.ContainsFunc(set.Nodes, other) {
+		others := readableMembers(st, set)
+		if readable(n) {
+			others--
+		}
+		if others < needs(st, set) {
 			alone++
 		}
 	}
@@ -92,7 +95,7 @@ func MayRemove(st *catalog.State, id atoll.NodeID) error {
 	case !gone(n):
 		return fmt.Errorf("remove node %v: it is a member of %d copysets; drain it first: %w", id, in, atoll.ErrBusy)
 	case alone > 0:
-		return fmt.Errorf("remove node %v: of %d copysets no other node can be read now, their data would be lost with it: %w", id, alone, atoll.ErrUnavailable)
+		return fmt.Errorf("remove node %v: %d copysets have too few other readable nodes, so their data would be lost: %w", id, alone, atoll.ErrUnavailable)
 	}
 	return nil
 }

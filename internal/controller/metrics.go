@@ -9,11 +9,10 @@ import (
 // Metrics shows the cluster as the elected controller sees it. A nil *Metrics
 // shows nothing.
 type Metrics struct {
-	health   *prometheus.GaugeVec
 	up       *prometheus.GaugeVec
 	total    *prometheus.GaugeVec
 	free     *prometheus.GaugeVec
-	capacity [4]*prometheus.GaugeVec // raw total and free, usable total and free
+	capacity [7]*prometheus.GaugeVec // raw total and free, usable total and free, raw used, reserved and reclaimable
 	copysets *prometheus.GaugeVec
 	segments prometheus.Counter
 	moves    *prometheus.GaugeVec
@@ -27,24 +26,26 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		return prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, labels)
 	}
 	m := &Metrics{
-		health: vec("atoll_cluster_health", "1 for the present state of the cluster.", "state"),
-		up:     vec("atoll_node_up", "Whether a node is up.", "node"),
-		total:  vec("atoll_node_disk_total_bytes", "Size of a node's disk.", "node"),
-		free:   vec("atoll_node_disk_free_bytes", "Free space on a node's disk.", "node"),
-		capacity: [4]*prometheus.GaugeVec{
+		up:    vec("atoll_node_up", "Whether a node is up.", "node"),
+		total: vec("atoll_node_disk_total_bytes", "Size of a node's disk.", "node"),
+		free:  vec("atoll_node_disk_free_bytes", "Free space on a node's disk.", "node"),
+		capacity: [7]*prometheus.GaugeVec{
 			vec("atoll_cluster_capacity_raw_total_bytes", "Size of the disks of all nodes that are up."),
 			vec("atoll_cluster_capacity_raw_free_bytes", "Free space on the disks of all nodes that are up."),
-			vec("atoll_cluster_capacity_usable_total_bytes", "Data that fit the nodes that are up, with the usual number of copies."),
-			vec("atoll_cluster_capacity_usable_free_bytes", "Data for which there is room, with the usual number of copies."),
+			vec("atoll_cluster_capacity_usable_total_bytes", "Capacity of the nodes that are up, at the default number of replicas."),
+			vec("atoll_cluster_capacity_usable_free_bytes", "Free space for data, at the default number of replicas."),
+			vec("atoll_cluster_capacity_raw_used_bytes", "Data of media and their versions on the nodes that are up."),
+			vec("atoll_cluster_capacity_raw_reserved_bytes", "The nodes' reserves, and the unwritten part of open segments."),
+			vec("atoll_cluster_capacity_raw_reclaimable_bytes", "Deleted or overwritten data whose space comes back when it is needed."),
 		},
 		copysets: vec("atoll_copysets", "Copysets that take new segments."),
 		segments: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "atoll_controller_segments_deleted_total", Help: "Segments deleted with their media."}),
 	}
 	m.moves = vec("atoll_copyset_moves", "Members of copysets that are being replaced, by reason.", "reason")
-	m.stuck = vec("atoll_copysets_stuck", "Copysets with a member to be replaced that no node can take the place of.")
+	m.stuck = vec("atoll_copysets_stuck", "Copysets that need repair and have no replacement node.")
 	m.pending = vec("atoll_repair_pending_bytes", "Bytes still to be copied for new members of copysets, as far as listed.")
-	reg.MustRegister(m.health, m.up, m.total, m.free, m.copysets, m.segments, m.moves, m.stuck, m.pending)
+	reg.MustRegister(m.up, m.total, m.free, m.copysets, m.segments, m.moves, m.stuck, m.pending)
 	for _, c := range m.capacity {
 		reg.MustRegister(c)
 	}
@@ -56,7 +57,7 @@ func (m *Metrics) forget() {
 	if m == nil {
 		return
 	}
-	for _, v := range append(m.capacity[:], m.health, m.up, m.total, m.free, m.copysets, m.moves, m.stuck, m.pending) {
+	for _, v := range append(m.capacity[:], m.up, m.total, m.free, m.copysets, m.moves, m.stuck, m.pending) {
 		v.Reset()
 	}
 }
@@ -65,10 +66,6 @@ func (m *Metrics) forget() {
 func (m *Metrics) observe(st *catalog.State, copies int) {
 	if m == nil {
 		return
-	}
-	grade := Health(st).Grade
-	for _, g := range []Grade{Healthy, Degraded, Critical} {
-		m.health.WithLabelValues(string(g)).Set(truth(g == grade))
 	}
 	var raw, free int64
 	for id, n := range st.Nodes {
@@ -86,8 +83,8 @@ func (m *Metrics) observe(st *catalog.State, copies int) {
 			raw, free = raw+n.Report.Total, free+n.Report.Free
 		}
 	}
-	n := int64(copies)
-	for i, bytes := range []int64{raw, free, raw / n, free / n} {
+	n, u := int64(copies), st.SpaceUse()
+	for i, bytes := range []int64{raw, free, raw / n, (u.Free + u.Reclaimable) / n, u.Used, u.Reserved, u.Reclaimable} {
 		m.capacity[i].WithLabelValues().Set(float64(bytes))
 	}
 	sets := 0

@@ -88,7 +88,7 @@ func (c *Controller) carryOut(ctx context.Context, p repairPlan) error {
 			return err
 		}
 		if err == nil {
-			c.log.InfoContext(ctx, "replacement begun", "copyset", m.set.ID, "old", m.move.Old, "node", m.move.New, "why", m.move.Why)
+			c.log.InfoContext(ctx, "replacement started", "copyset", m.set.ID, "old", m.move.Old, "node", m.move.New, "why", m.move.Why)
 		}
 	}
 	return nil
@@ -194,7 +194,7 @@ func (s *settler) settleAll(ctx context.Context, media []atoll.MediumID) {
 			ctx, done := context.WithTimeout(ctx, settleTime)
 			defer done()
 			if err := s.c.media.Settle(ctx, id); err != nil && ctx.Err() == nil && !errors.Is(err, atoll.ErrBusy) {
-				s.c.log.WarnContext(ctx, "medium not settled; its copyset waits for it", "medium", id, "err", err)
+				s.c.log.WarnContext(ctx, "medium not checkpointed; its copyset waits for it", "medium", id, "err", err)
 			}
 		})
 	}

@@ -19,7 +19,7 @@ const (
 	movesPerNode = 32
 	// movesPerPlan bounds what one plan starts; the rest is for the next.
 	movesPerPlan = 256
-	// urgent is the grace when only one copy is left.
+	// urgent is the grace when no redundancy is left: enough for a server to restart.
 	urgent = 10 * time.Second
 	// giveUp is how long the new member of a move may be down before another
 	// one is chosen, if that is less than the time for old ones.
@@ -89,7 +89,7 @@ type want struct {
 	set  catalog.Copyset
 	old  atoll.NodeID
 	why  catalog.MoveReason
-	left int // members that can be read and are not on their way out
+	left int // how many more of its staying members the set can lose
 }
 
 func rank(why catalog.MoveReason) int {
@@ -124,18 +124,10 @@ func newRepairer(st *catalog.State, now time.Time, after time.Duration) *repaire
 			r.began = p.Started
 		}
 	}
-	active := 0
 	for _, id := range sortedNodes(st) {
 		r.nodes = append(r.nodes, st.Nodes[id])
-		if st.Nodes[id].State == catalog.NodeActive {
-			active++
-		}
 	}
-	copies := []int{defaultCopies}
-	for n := range st.Copies {
-		copies = append(copies, n)
-	}
-	r.copies, r.sizes = sizes(active, copies, nil), sizes(active, copies, slices.Collect(maps.Keys(st.Codes)))
+	r.copies, r.sizes = wantedSizes(st)
 	for _, set := range st.Copysets {
 		r.sets = append(r.sets, set)
 		for _, m := range set.Moves {
@@ -150,6 +142,24 @@ func newRepairer(st *catalog.State, now time.Time, after time.Duration) *repaire
 	}
 	slices.SortFunc(r.sets, func(a, b catalog.Copyset) int { return cmp.Compare(a.ID, b.ID) })
 	return r
+}
+
+// wantedSizes returns the sizes of copysets that media want and the active nodes allow:
+// those for replicas, and those for replicas or shards.
+func wantedSizes(st *catalog.State) (copies, all []int) {
+	active := 0
+	for _, n := range st.Nodes {
+		if n.State == catalog.NodeActive {
+			active++
+		}
+	}
+	wanted := append(slices.Collect(maps.Keys(st.Copies)), defaultCopies)
+	return sizes(active, wanted, nil), sizes(active, wanted, slices.Collect(maps.Keys(st.Codes)))
+}
+
+// tooSmall reports whether a set is to get another member. The sizes are wantedSizes'.
+func tooSmall(set catalog.Copyset, copies, all []int) bool {
+	return !slices.Contains(all, len(set.Nodes)) && slices.ContainsFunc(copies, func(n int) bool { return n > len(set.Nodes) })
 }
 
 // gone reports whether a node does not answer, as far as is known.
@@ -177,7 +187,7 @@ func (r *repairer) downFor(n catalog.Node, d time.Duration) bool {
 }
 
 // fate tells why a node should leave its copysets, "" if it should not. alone
-// says that there is only one other copy of what it holds, or none.
+// says that without it no redundancy is left.
 func (r *repairer) fate(id atoll.NodeID, alone bool) catalog.MoveReason {
 	n, is := r.st.Nodes[id]
 	switch {
@@ -205,12 +215,7 @@ func (r *repairer) left(set catalog.Copyset) (n int) {
 
 // wants lists the members of a set that are to be replaced.
 func (r *repairer) wants(set catalog.Copyset) (out []want) {
-	left, reads := r.left(set), 0
-	for _, id := range set.Nodes {
-		if readable(r.st.Nodes[id]) {
-			reads++
-		}
-	}
+	left, reads, need := r.left(set), readableMembers(r.st, set), needs(r.st, set)
 	stay := len(set.Nodes)
 	for _, m := range set.Moves {
 		if m.Old != 0 {
@@ -218,7 +223,7 @@ func (r *repairer) wants(set catalog.Copyset) (out []want) {
 		}
 	}
 	for _, id := range set.Nodes {
-		why := r.fate(id, reads <= 1 && len(set.Nodes) > 1)
+		why := r.fate(id, reads <= need && len(set.Nodes) > 1)
 		if why == "" || set.Leaving(id) {
 			continue
 		}
@@ -229,11 +234,10 @@ func (r *repairer) wants(set catalog.Copyset) (out []want) {
 		if len(set.Nodes) > 1 && left == 1 && readable(r.st.Nodes[id]) {
 			continue
 		}
-		out = append(out, want{set, id, why, left})
+		out = append(out, want{set, id, why, left - need})
 	}
-	grow := slices.IndexFunc(r.copies, func(n int) bool { return n > len(set.Nodes) })
-	if len(out) == 0 && len(set.Moves) == 0 && grow >= 0 && !slices.Contains(r.sizes, len(set.Nodes)) && left == len(set.Nodes) {
-		out = append(out, want{set, 0, catalog.MoveShort, left})
+	if len(out) == 0 && len(set.Moves) == 0 && tooSmall(set, r.copies, r.sizes) && left == len(set.Nodes) {
+		out = append(out, want{set, 0, catalog.MoveShort, left - need})
 	}
 	return out
 }
@@ -248,9 +252,9 @@ func (r *repairer) review(set catalog.Copyset) {
 		case to.State != catalog.NodeActive || r.downFor(to, min(r.after, giveUp)):
 			why = "the new member cannot take it"
 		case to.Up && (to.Report.ReadOnly || to.Report.Full):
-			why = "the new member takes no writes"
+			why = "the new member accepts no writes"
 		case back && m.Why == catalog.MoveDrain:
-			why = "the old member is not to be drained any more"
+			why = "the old member's drain was canceled"
 		case back && (m.Why == catalog.MoveLost || m.Why == catalog.MoveErrors):
 			why = "the old member is back"
 		default:

@@ -426,7 +426,7 @@ func TestDomainsAreTold(t *testing.T) {
 		h := Health(st)
 		return fmt.Sprint(h.Grade, h.Reasons, h.Notes)
 	}
-	for hosts, want := range map[int]string{1: "healthy[] []", 2: "healthy[] [3 copies on 2 hosts: some host has 2 of them; add nodes on other hosts]", 3: "healthy[] []"} {
+	for hosts, want := range map[int]string{1: "healthy[] []", 2: "healthy[] [3 replicas on 2 hosts: some host has 2 of them; add nodes on other hosts]", 3: "healthy[] []"} {
 		if got := told(hosts); got != want {
 			t.Errorf("%d hosts: %s", hosts, got)
 		}
@@ -436,7 +436,7 @@ func TestDomainsAreTold(t *testing.T) {
 	if got := told(3); got != "healthy[] []" {
 		t.Errorf("two shards on each host: %s", got)
 	}
-	if got := told(2); !strings.Contains(got, "degraded[host h0 holds up to 3 shards of what media keep as 4+2") {
+	if got := told(2); !strings.Contains(got, "degraded[host h0 holds up to 3 shards of media with 4+2") {
 		t.Errorf("three shards on each host: %s", got)
 	}
 }

@@ -14,17 +14,18 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/kv"
 )
 
-var scale = flag.Bool("scale", false, "run 1,000 nodes and 100,000 media, as docs/scale.md tells of")
+var scale = flag.Bool("scale", false, "run 1,000 nodes and 100,000 media, as docs/internals/scale.md tells of")
 
 // counted is a KV that counts what the store has to do.
 type counted struct {
-	catalog.KV
+	kv.KV
 	txns, written, heard, heardBytes atomic.Int64
 }
 
-func (c *counted) Txn(ctx context.Context, t catalog.Txn) (catalog.TxnResult, error) {
+func (c *counted) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	res, err := c.KV.Txn(ctx, t)
 	if res.OK && len(t.Then) > 0 {
 		c.txns.Add(1)
@@ -35,8 +36,8 @@ func (c *counted) Txn(ctx context.Context, t catalog.Txn) (catalog.TxnResult, er
 	return res, err
 }
 
-func (c *counted) Watch(ctx context.Context, prefix string, rev int64) <-chan catalog.WatchBatch {
-	in, out := c.KV.Watch(ctx, prefix, rev), make(chan catalog.WatchBatch)
+func (c *counted) Watch(ctx context.Context, prefix string, rev int64) <-chan kv.WatchBatch {
+	in, out := c.KV.Watch(ctx, prefix, rev), make(chan kv.WatchBatch)
 	go func() { // ends with in
 		defer close(out)
 		for b := range in {
@@ -104,7 +105,7 @@ func TestScale(t *testing.T) {
 
 func runScale(t *testing.T, nodes, media int) scaled {
 	out := scaled{nodes: nodes, media: media}
-	mem := catalog.NewMemory(catalog.MemoryOptions{})
+	mem := kv.NewMemory(kv.MemoryOptions{})
 	defer mem.Close()
 	kv := &counted{KV: mem.Client("a")}
 	ctx := context.Background()

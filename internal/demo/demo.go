@@ -66,7 +66,7 @@ func Run(ctx context.Context, o Options) (err error) {
 		if serr == nil && o.Script == "" {
 			again := "start again with: atoll demo"
 			if o.Remove {
-				again = "its data are removed"
+				again = "its data is removed"
 			}
 			fmt.Fprintln(o.Out, "stopped cleanly; "+again)
 		}
@@ -124,7 +124,7 @@ func prepareDir(o *Options) (string, error) {
 
 // banner tells what runs where.
 func banner(o *Options, dir string, srv *server.Server, console string, took time.Duration) {
-	kept := "kept; --rm forgets them"
+	kept := "kept; --rm deletes it"
 	if o.Remove {
 		kept = "removed at the end"
 	}
@@ -146,7 +146,7 @@ func banner(o *Options, dir string, srv *server.Server, console string, took tim
 	fmt.Fprintf(o.Out, "  All ready %.1f s after the start; all listen on this machine only.\n", took.Seconds())
 	if o.Script == "" {
 		fmt.Fprintln(o.Out, "  Next, in another terminal: atoll volume create disk1 10G")
-		fmt.Fprintln(o.Out, "  Break it: atoll demo kill|pause|slow|corrupt|fill NODE; mend it: atoll demo revive NODE")
+		fmt.Fprintln(o.Out, "  Break it: atoll demo kill|pause|slow|corrupt|fill NODE; undo: atoll demo revive NODE")
 		fmt.Fprintln(o.Out, "  Stop with Ctrl-C.")
 	}
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/cli"
+	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/transfer"
 )
 
@@ -30,7 +30,7 @@ type tourist struct {
 	o       *Options
 	dir     string
 	api     *api.Client
-	app     *cli.App
+	app     *client.App
 	summary [][2]string
 	step    int
 }
@@ -38,7 +38,7 @@ type tourist struct {
 // tour does the main job on real data: image, import, use over NBD, kill a node
 // under load, bring it back, export, compare.
 func tour(ctx context.Context, o *Options, dir string, c *api.Client) error {
-	t := &tourist{o: o, dir: dir, api: c, app: &cli.App{Out: o.Out, Err: o.Err}}
+	t := &tourist{o: o, dir: dir, api: c, app: &client.App{Out: o.Out, Err: o.Err}}
 	start := time.Now()
 	image, sum, err := t.makeImage(ctx)
 	if err != nil {
@@ -87,10 +87,10 @@ func (t *tourist) makeImage(ctx context.Context) (path, sum string, err error) {
 	mkfs := findTool("mkfs.ext4", "mke2fs")
 	if mkfs == "" {
 		kind = "image"
-		t.say("Make a disk image of %s (no mkfs.ext4 here: its files one after another)", src)
+		t.say("Create a disk image of %s (mkfs.ext4 is missing: its files, concatenated)", src)
 		err = concatenate(src, path)
 	} else {
-		t.say("Make a disk image: ext4 holding %s", src)
+		t.say("Create a disk image: ext4 holding %s", src)
 		var size int64
 		if size, err = treeSize(src); err == nil {
 			var out []byte
@@ -108,8 +108,8 @@ func (t *tourist) makeImage(ctx context.Context) (path, sum string, err error) {
 	if err != nil {
 		return "", "", err
 	}
-	t.tell("%s of %s, SHA-256 %s…", kind, cli.FormatSize(size), sum[:16])
-	t.note("image", fmt.Sprintf("%s of %s", cli.FormatSize(size), src))
+	t.tell("%s of %s, SHA-256 %s…", kind, client.FormatSize(size), sum[:16])
+	t.note("image", fmt.Sprintf("%s of %s", client.FormatSize(size), src))
 	return path, sum, nil
 }
 
@@ -218,7 +218,7 @@ func (t *tourist) importImage(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	t.say("Import it into a volume with three copies   (atoll volume import image.img %s)", tourVolume)
+	t.say("Import it into a volume with three replicas   (atoll volume import image.img %s)", tourVolume)
 	d, err := t.create(ctx, tourVolume, (st.Size()+4095)&^4095)
 	if err != nil {
 		return err
@@ -231,8 +231,8 @@ func (t *tourist) importImage(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	rate := cli.FormatSize(int64(float64(res.Bytes) / time.Since(start).Seconds()))
-	t.tell("%s of data, durable on three nodes, at %s/s", cli.FormatSize(res.Data), rate)
+	rate := client.FormatSize(int64(float64(res.Bytes) / time.Since(start).Seconds()))
+	t.tell("%s of data, durable on three nodes, at %s/s", client.FormatSize(res.Data), rate)
 	t.note("import", rate+"/s, on stable storage on 3 nodes")
 	return nil
 }
@@ -243,7 +243,7 @@ const wreckBytes = 64 << 20
 // history backs the volume up, destroys a part of it, clones the backup, and
 // goes back to it; the export at the end of the tour shows that all is there.
 func (t *tourist) history(ctx context.Context) error {
-	t.say("Back it up, wreck it, clone the backup, go back to it   (atoll volume backup, clone, restore)")
+	t.say("Snapshot it, overwrite it, clone the snapshot, roll back   (atoll volume backup, clone, restore)")
 	took := func(what string, call func() error) (string, error) {
 		start := time.Now()
 		if err := call(); err != nil {
@@ -275,7 +275,7 @@ func (t *tourist) history(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.tell("backup %s, clone %s, restore %s; %s overwritten in between", backup, clone, restore, cli.FormatSize(wreckBytes))
+	t.tell("backup %s, clone %s, restore %s; %s overwritten in between", backup, clone, restore, client.FormatSize(wreckBytes))
 	t.note("backup, clone, restore", fmt.Sprintf("%s, %s, %s: nothing is copied", backup, clone, restore))
 	return nil
 }
@@ -331,7 +331,7 @@ func (t *tourist) breakNode(ctx context.Context) error {
 	stall := l.longestStall()
 	seen := "no error"
 	if n := l.lost.Load() - lost; n > 0 { // the machine stalled for longer than a lease lasts
-		seen = fmt.Sprintf("connections made again: %d", n)
+		seen = fmt.Sprintf("reconnections: %d", n)
 	}
 	t.tell("%d operations in the 3 s after it, %s; the longest stall was %.0f ms", l.ops.Load()-before, seen, float64(stall.Microseconds())/1000)
 	t.note("node killed under load", fmt.Sprintf("longest stall %.0f ms, %s", float64(stall.Microseconds())/1000, seen))
@@ -394,11 +394,11 @@ func (t *tourist) settled(ctx context.Context) error {
 			short += v.Msg.GetShortSegments()
 		}
 		if short == 0 {
-			t.tell("every segment has its three copies again")
+			t.tell("every segment has three replicas again")
 			return nil
 		}
 		if time.Since(start) > 30*time.Second {
-			t.tell("%d segments still miss a copy", short)
+			t.tell("%d segments still lack a replica", short)
 			return nil
 		}
 		if err := rest(ctx, 200*time.Millisecond); err != nil {
@@ -425,7 +425,7 @@ func (t *tourist) exportImage(ctx context.Context, want string) error {
 	if err != nil {
 		return err
 	}
-	rate := cli.FormatSize(int64(float64(res.Bytes) / time.Since(start).Seconds()))
+	rate := client.FormatSize(int64(float64(res.Bytes) / time.Since(start).Seconds()))
 	got, _, err := checksum(path)
 	if err != nil {
 		return err

@@ -187,6 +187,10 @@ func (c *Change) Pack() {
 // of its kernel for a mount go over the connection, and the answers back.
 const MountProtocol = "atoll-mount"
 
+// UserMountProtocol is MountProtocol for the owner of a file system, who need not be an
+// administrator. The query has uid and gid, the Unix user who appears to own every file.
+const UserMountProtocol = MountProtocol + "-user"
+
 // Address returns the path of a server's address for a path in a file system, which is
 // named NAME or NAME@VERSION. It is escaped.
 func Address(name, p string) string {

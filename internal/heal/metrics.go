@@ -26,15 +26,15 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
 	}
 	m := &Metrics{
-		copies:   counter("atoll_heal_copies_total", "Copies of segments made for new members of copysets."),
-		failures: counter("atoll_heal_failures_total", "Copies that could not be made at one try."),
-		bytes:    counter("atoll_heal_bytes_total", "Bytes of the copies made."),
-		evicts:   counter("atoll_heal_evicted_total", "Copies removed from nodes that are no members any more."),
+		copies:   counter("atoll_heal_copies_total", "Replicas of segments copied to new members of copysets."),
+		failures: counter("atoll_heal_failures_total", "Failed attempts to copy a replica."),
+		bytes:    counter("atoll_heal_bytes_total", "Bytes copied to new members of copysets."),
+		evicts:   counter("atoll_heal_evicted_total", "Replicas removed from nodes that have left their copyset."),
 		took: prometheus.NewHistogram(prometheus.HistogramOpts{Name: "atoll_heal_copy_seconds",
 			Help: "Time to copy one segment and read it back.", Buckets: prometheus.ExponentialBuckets(0.01, 2, 14)}),
 	}
-	m.scrubs = counter("atoll_scrub_bytes_total", "Bytes of copies verified in the background.")
-	m.errors = counter("atoll_scrub_errors_total", "Damaged blocks that this found.")
+	m.scrubs = counter("atoll_scrub_bytes_total", "Bytes verified by the scrub.")
+	m.errors = counter("atoll_scrub_errors_total", "Damaged blocks that the scrub found.")
 	reg.MustRegister(m.scrubs, m.errors, m.copies, m.failures, m.bytes, m.took, m.evicts)
 	return m
 }

@@ -15,6 +15,10 @@ const (
 	scrubPage = 100              // segments listed at once
 	scrubNote = 10 * time.Second // between notes of the progress on disk
 	scrubIdle = time.Second      // between looks whether there is something to do
+	scrubLook = 2 * time.Second  // between looks at the copies that stayed damaged
+	// maxUnrepaired bounds how many of those a scrubber remembers; the others count as
+	// damaged until the next round.
+	maxUnrepaired = 1024
 )
 
 // scrubber verifies the copies of one node in turn, round after round, and has what
@@ -27,6 +31,10 @@ type scrubber struct {
 	node  Node
 	mark  node.ScrubMark
 	noted time.Time
+
+	unrepaired map[atoll.SegmentID]int64 // blocks that it found damaged and could not have repaired
+	looked     time.Time                 // at these, whether they still are
+	recheck    bool                      // an earlier process left such blocks: a round is due
 }
 
 // scrubs keeps a scrubber for each node of this process.
@@ -68,10 +76,12 @@ func (s *scrubber) run(ctx context.Context) {
 		s.mark.Whole = time.Now().UTC() // a new disk
 		s.note(ctx)
 	}
+	s.unrepaired = map[atoll.SegmentID]int64{}
+	s.recheck = s.mark.Now.Damaged > s.mark.Now.Repaired || s.mark.Last.Damaged > s.mark.Last.Repaired
 	s.report()
 	ctx = qos.WithPacer(ctx, &limiter{rate: s.h.opts.ScrubRate, users: s.h.opts.Users})
 	for ctx.Err() == nil && s.h.opts.Local()[s.id] == s.node {
-		if !s.ready() {
+		if s.review(ctx); !s.ready() {
 			if !pause(ctx, scrubIdle) {
 				return
 			}
@@ -79,6 +89,7 @@ func (s *scrubber) run(ctx context.Context) {
 		}
 		if s.mark.Begun.IsZero() {
 			s.mark.Begun, s.mark.After, s.mark.Bytes, s.mark.Now = time.Now().UTC(), atoll.SegmentID{}, 0, node.ScrubFound{}
+			s.recheck = false
 		}
 		if !s.page(ctx) && !pause(ctx, scrubIdle) {
 			return
@@ -91,7 +102,7 @@ func (s *scrubber) ready() bool {
 	s.h.mu.Lock()
 	repairing := s.h.mu.workers[s.id] != nil
 	s.h.mu.Unlock()
-	return !repairing && (!s.mark.Begun.IsZero() || time.Since(s.mark.Whole).Abs() >= s.h.opts.ScrubEvery)
+	return !repairing && (!s.mark.Begun.IsZero() || s.recheck || time.Since(s.mark.Whole).Abs() >= s.h.opts.ScrubEvery)
 }
 
 // page verifies the next segments; false if there are none, or it could not list
@@ -104,7 +115,7 @@ func (s *scrubber) page(ctx context.Context) bool {
 	if len(list) == 0 {
 		s.mark.Whole, s.mark.Begun, s.mark.Last = time.Now().UTC(), time.Time{}, s.mark.Now
 		if s.mark.Bytes > 0 {
-			s.h.log.InfoContext(ctx, "all copies verified", "node", s.id, "bytes", s.mark.Bytes, "damaged", s.mark.Now.Damaged, "repaired", s.mark.Now.Repaired)
+			s.h.log.InfoContext(ctx, "scrub pass complete", "node", s.id, "bytes", s.mark.Bytes, "damaged", s.mark.Now.Damaged, "repaired", s.mark.Now.Repaired)
 		}
 		s.note(ctx)
 		return false
@@ -134,8 +145,38 @@ func (s *scrubber) segment(ctx context.Context, seg atoll.SegmentID) {
 	s.mark.Now.Damaged += sum.Damaged
 	s.mark.Now.Repaired += sum.Repaired
 	s.h.opts.Metrics.scrubbed(sum)
+	if left := sum.Damaged - sum.Repaired; left > 0 && len(s.unrepaired) < maxUnrepaired {
+		s.unrepaired[seg] = left
+	} else if err == nil {
+		delete(s.unrepaired, seg)
+	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, atoll.ErrNotExist) {
-		s.h.log.WarnContext(ctx, "copy not whole; the next scrub or its owner tries again", "seg", seg, "node", s.id, "err", err)
+		s.h.log.WarnContext(ctx, "replica incomplete; the next scrub or the primary retries", "seg", seg, "node", s.id, "err", err)
+	}
+}
+
+// review counts as repaired what a check has repaired since, or what was deleted, so that
+// the node does not report it until the next round.
+func (s *scrubber) review(ctx context.Context) {
+	if len(s.unrepaired) == 0 || time.Since(s.looked) < scrubLook {
+		return
+	}
+	s.looked = time.Now()
+	before := len(s.unrepaired)
+	for seg, blocks := range s.unrepaired {
+		after := seg
+		after.Copyset--
+		list, err := s.node.List(ctx, after, 1)
+		if err != nil || len(list) > 0 && list[0].Seg == seg && list[0].Damaged {
+			continue
+		}
+		delete(s.unrepaired, seg)
+		for _, found := range []*node.ScrubFound{&s.mark.Now, &s.mark.Last} {
+			found.Repaired = min(found.Damaged, found.Repaired+blocks)
+		}
+	}
+	if len(s.unrepaired) < before {
+		s.note(ctx)
 	}
 }
 
@@ -155,6 +196,11 @@ func (s *scrubber) report() {
 	if m.Begun.IsZero() {
 		r.Damaged, r.Repaired = m.Last.Damaged, m.Last.Repaired
 	}
+	var left int64 // also of the last round, where this one has not come yet
+	for _, blocks := range s.unrepaired {
+		left += blocks
+	}
+	r.Damaged = max(r.Damaged, r.Repaired+left)
 	s.h.mu.Lock()
 	s.h.mu.scrubs[s.id] = r
 	s.h.mu.Unlock()

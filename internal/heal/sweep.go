@@ -87,8 +87,8 @@ func largest(sums map[atoll.CopysetID]int64) (out []catalog.SetBytes) {
 	return slices.Clip(out[:min(len(out), maxSets)])
 }
 
-// evict removes copies that every member of their copysets was just seen to hold
-// (H5).
+// evict removes copies that every member of their copysets was just seen to hold, or
+// that their head lists as dropped (H5).
 func (h *Healer) evict(ctx context.Context, id atoll.NodeID, node Node, st *catalog.State, ripe map[atoll.CopysetID][]wire.SegmentInfo) {
 	sets, ask := map[atoll.CopysetID]bool{}, []atoll.NodeID{}
 	for set := range ripe {
@@ -100,20 +100,26 @@ func (h *Healer) evict(ctx context.Context, id atoll.NodeID, node Node, st *cata
 		}
 	}
 	answers := h.list(ctx, ask, sets)
+	heads := lookup{}
 	gone, kept := 0, 0
 	var bytes int64
 	for set, copies := range ripe {
 		for _, c := range copies {
+			spare := evictable(st.Copysets[set], c.Seg, answers)
+			if !spare { // new members never get a dropped segment (H2), and a closed medium does not remove it
+				head := h.head(ctx, heads, c.Seg.Medium)
+				spare = head != nil && slices.Contains(head.Dropped, c.Seg)
+			}
 			now := h.opts.Catalog.State()
 			if ctx.Err() != nil {
 				return
 			}
-			if now.Copysets[set].Version != st.Copysets[set].Version || !isStray(now, id, set) || !evictable(st.Copysets[set], c.Seg, answers) {
+			if now.Copysets[set].Version != st.Copysets[set].Version || !isStray(now, id, set) || !spare {
 				kept++
 				continue
 			}
 			if err := node.Evict(ctx, c.Seg); err != nil {
-				h.log.WarnContext(ctx, "copy not evicted", "seg", c.Seg, "node", id, "err", err)
+				h.log.WarnContext(ctx, "replica not evicted", "seg", c.Seg, "node", id, "err", err)
 				continue
 			}
 			gone++
@@ -123,7 +129,7 @@ func (h *Healer) evict(ctx context.Context, id atoll.NodeID, node Node, st *cata
 	}
 	h.opts.Metrics.evicted(gone)
 	if gone > 0 {
-		h.log.InfoContext(ctx, "copies evicted; their copysets have other members", "node", id, "count", gone, "bytes", bytes)
+		h.log.InfoContext(ctx, "replicas evicted; their copysets have other members", "node", id, "count", gone, "bytes", bytes)
 	}
 	if kept > 0 {
 		h.log.DebugContext(ctx, "copies kept that not every member holds", "node", id, "count", kept)

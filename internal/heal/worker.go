@@ -191,18 +191,25 @@ type lookup map[atoll.MediumID]*catalog.Head // nil: it is being deleted, or gon
 // positive record: its medium is being deleted, or gone, or its owner has
 // dropped it.
 func (w *worker) ignore(ctx context.Context, known lookup, seg atoll.SegmentID) bool {
-	h, asked := known[seg.Medium]
-	if !asked {
-		h = &catalog.Head{}
-		m, err := w.h.opts.Catalog.Medium(ctx, seg.Medium)
-		if errors.Is(err, atoll.ErrNotExist) || err == nil && m.State == catalog.MediumDeleting {
-			h = nil
-		} else if now, err := w.h.opts.Catalog.Head(ctx, seg.Medium); err == nil {
-			h = &now
-		}
-		known[seg.Medium] = h
-	}
+	h := w.h.head(ctx, known, seg.Medium)
 	return h == nil || slices.Contains(h.Dropped, seg)
+}
+
+// head returns a medium's entry of known, and asks the catalog the first time. A head that
+// cannot be read is empty.
+func (h *Healer) head(ctx context.Context, known lookup, id atoll.MediumID) *catalog.Head {
+	head, asked := known[id]
+	if !asked {
+		head = &catalog.Head{}
+		m, err := h.opts.Catalog.Medium(ctx, id)
+		if errors.Is(err, atoll.ErrNotExist) || err == nil && m.State == catalog.MediumDeleting {
+			head = nil
+		} else if now, err := h.opts.Catalog.Head(ctx, id); err == nil {
+			head = &now
+		}
+		known[id] = head
+	}
+	return head
 }
 
 // copyAll makes copies, some side by side. It returns those that are not whole.
@@ -229,7 +236,7 @@ func (w *worker) copyAll(ctx context.Context, jobs []job) map[atoll.SegmentID]bo
 				failed[j.seg] = true
 				if ctx.Err() == nil {
 					w.note(func(p *catalog.Healing) { p.Err = err.Error() })
-					w.h.log.WarnContext(ctx, "copy not made; will be tried again", "seg", j.seg, "node", w.id, "err", err)
+					w.h.log.WarnContext(ctx, "replica not created; retrying", "seg", j.seg, "node", w.id, "err", err)
 				}
 				return
 			}
@@ -297,7 +304,7 @@ func (w *worker) settle(ctx context.Context, waiting []atoll.SegmentID) {
 		done++
 		settling, cancel := context.WithTimeout(ctx, settleTime)
 		if err := w.h.opts.Media.Settle(settling, seg.Medium); err != nil && !errors.Is(err, atoll.ErrBusy) {
-			w.failed(ctx, "medium not settled; its copyset waits for it", seg.Copyset, err)
+			w.failed(ctx, "medium not checkpointed; its copyset waits for it", seg.Copyset, err)
 		}
 		cancel()
 	}

@@ -100,6 +100,9 @@ func (d *Dir) probe(direct bool) error {
 	if d.dsync, full = f.tryDsync(b.Bytes()); full {
 		d.dsync = true // every kernel since 4.7; writeVec copes with others
 	}
+	if really, known := f.reallyDirect(); known && !really {
+		return nil
+	}
 	if direct && (f.tryDirect(b.Bytes()) || full && f.setDirect(true) == nil) {
 		d.flags = unix.O_DIRECT
 	}
@@ -327,8 +330,8 @@ func (d *Dir) Space() (total, free int64, err error) {
 }
 
 // WholeFlush reports whether syncing one file flushes the write cache of the
-// whole disk, so that a sync also covers completed direct writes to other files
-// whose blocks were allocated and written before. That is so for ext4 and xfs.
+// whole disk, so that a sync also covers those writes to other files for which
+// File.InPlace is true. That is so for ext4 and xfs.
 func (d *Dir) WholeFlush() bool {
 	var st unix.Statfs_t
 	if err := unix.Statfs(d.path, &st); err != nil {

@@ -27,6 +27,7 @@ type dirFile struct {
 	reads  *Reads
 	direct atomic.Bool
 	closed atomic.Bool
+	layout layout
 }
 
 var _ File = (*dirFile)(nil)
@@ -407,8 +408,12 @@ func (f *dirFile) Sync() error {
 	if err := f.check("sync", 0); err != nil {
 		return err
 	}
+	extents, wanted := f.beforeSync()
 	for {
 		err := unix.Fdatasync(f.fd)
+		if err == nil && wanted {
+			f.layout.setSynced(extents)
+		}
 		if err != unix.EINTR {
 			return wrap("sync", f.name, err)
 		}

@@ -69,6 +69,12 @@ type File interface {
 	Size() (int64, error)
 	// Direct reports whether aligned transfers bypass the page cache.
 	Direct() bool
+	// InPlace reports whether the completed write of n bytes at off has reached the
+	// disk, in blocks that the file durably had before. Such a write is durable as
+	// soon as the disk's cache is flushed, which on some file systems a Sync of any
+	// file does. It is false whenever that cannot be verified; after false and a
+	// Sync, later writes can qualify.
+	InPlace(off, n int64) bool
 	// Close releases the file. It does not sync.
 	Close() error
 }

@@ -37,7 +37,7 @@ const (
 
 // Rule says what goes wrong, where, and how often. A rule applies to an
 // operation in Ops on a name that matches Path, in the range of bytes if one is
-// given; Nth, Prob and Times then choose among the operations that apply.
+// given; Nth, After, Prob and Times then choose among the operations that apply.
 //
 // At most one rule with an error or a data fault takes effect on an operation,
 // the earliest one; delays add up.
@@ -48,6 +48,7 @@ type Rule struct {
 	// restriction if Len is 0.
 	Off, Len int64
 	Nth      int     // only the nth time, from 1; 0 for every time
+	After    int     // not the first so many times
 	Prob     float64 // chance in (0,1); 0 for always
 	Times    int     // at most so many times; 0 without limit
 
@@ -175,7 +176,7 @@ func (a *ActiveRule) applies(op Op, name string, off, n int64) bool {
 // chosen counts the operation and decides whether it is one to spoil.
 func (a *ActiveRule) chosen(rng *rand.Rand) bool {
 	seen := a.seen.Add(1)
-	if a.Nth > 0 && seen != int64(a.Nth) {
+	if a.Nth > 0 && seen != int64(a.Nth) || seen <= int64(a.After) {
 		return false
 	}
 	if a.Times > 0 && a.hit.Load() >= int64(a.Times) {

@@ -26,7 +26,7 @@ func BenchmarkMove(b *testing.B) {
 	for range b.N {
 		b.StopTimer()
 		live := fillSegment(b, m, buf)
-		mark := m.Mark()
+		mark := m.Mark(context.Background())
 		for _, r := range live {
 			m.Live(r.Ordinal, 1)
 		}

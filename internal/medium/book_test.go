@@ -188,7 +188,7 @@ func (b *book) commit(c medium.Commit, root shelf, change func()) error {
 }
 
 func (b *book) checkpoint() error {
-	mark := b.m.Mark()
+	mark := b.m.Mark(context.Background())
 	if mark.Seq == 0 {
 		return atoll.ErrUnavailable
 	}
@@ -242,7 +242,7 @@ func (b *book) remove(n uint64) (gone bool, err error) {
 		return false, err
 	}
 	time.Sleep(b.walk)
-	mark := b.m.Mark()
+	mark := b.m.Mark(context.Background())
 	if mark.Seq == 0 {
 		return false, atoll.ErrUnavailable
 	}

@@ -25,7 +25,7 @@ func (m *Medium) Check(ctx context.Context) error {
 	copies, err := m.opts.Nodes.List(ctx, m.id)
 	var bad []error
 	if err != nil {
-		bad = append(bad, fmt.Errorf("list copies: %w", err))
+		bad = append(bad, fmt.Errorf("list replicas: %w", err))
 	}
 	m.mu.Lock()
 	ref, man := m.mu.ref, m.mu.man
@@ -62,13 +62,22 @@ func (m *Medium) Mend(ctx context.Context) (stream.Mended, []error) {
 			return sum, append(bad, err)
 		}
 		if err := ctx.Err(); err != nil {
-			return sum, append(bad, fmt.Errorf("mend medium %v: %w", m.id, timeout(err)))
+			return sum, append(bad, fmt.Errorf("repair medium %v: %w", m.id, timeout(err)))
 		}
 		got, errs := m.mend(ctx, s)
-		sum.Add(got)
-		if st, _, _ := m.table.at(s.Seg.Ordinal).get(); st == stateDropped || st == stateGone || st == stateVirtual {
-			continue // reclaimed meanwhile
+		if s.Length == 0 && len(errs) > 0 { // if it was sealed meanwhile, what lies beyond its end does not count
+			now := m.mendable()
+			if i := slices.IndexFunc(now, func(e catalog.Sealed) bool { return e.Seg == s.Seg && e.Length > 0 }); i >= 0 {
+				s, got = now[i], stream.Mended{Damaged: got.Repaired, Repaired: got.Repaired}
+				sum.Add(got)
+				got, errs = m.mend(ctx, s)
+			}
 		}
+		if st, _, _ := m.table.at(s.Seg.Ordinal).get(); st == stateDropped || st == stateGone || st == stateVirtual {
+			sum.Add(stream.Mended{Damaged: got.Repaired, Repaired: got.Repaired})
+			continue // reclaimed meanwhile, so its replicas may be missing
+		}
+		sum.Add(got)
 		for _, err := range errs {
 			if one := (*stream.NotMended)(nil); errors.As(err, &one) && !errors.Is(err, atoll.ErrCorrupt) {
 				silent[one.Node] = append(silent[one.Node], one)
@@ -80,7 +89,7 @@ func (m *Medium) Mend(ctx context.Context) (stream.Mended, []error) {
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(silent)) {
-		bad = append(bad, fmt.Errorf("node %v: %d copies not read, the first: %w", id, len(silent[id]), silent[id][0].Err))
+		bad = append(bad, fmt.Errorf("node %v: %d replicas not read, the first: %w", id, len(silent[id]), silent[id][0].Err))
 	}
 	return sum, bad
 }

@@ -56,6 +56,10 @@ type compaction struct {
 	coded  *entry
 }
 
+// LeastDead is the part of a segment that must be dead for compaction to take it on a
+// full cluster.
+const LeastDead = 0.05
+
 // Pays returns the part of a segment that must be dead for compaction to pay, at
 // a pressure: half when there is room, less as it gets scarce.
 func pays(pressure float64) float64 {
@@ -64,9 +68,9 @@ func pays(pressure float64) float64 {
 	case pressure <= low:
 		return 0.5
 	case pressure >= high:
-		return 0.05
+		return LeastDead
 	}
-	return 0.5 - 0.45*(pressure-low)/(high-low)
+	return 0.5 - (0.5-LeastDead)*(pressure-low)/(high-low)
 }
 
 // mergeShort is how many short segments there must be for it to pay to bring them
@@ -91,7 +95,7 @@ func (m *Medium) Victims(most int) []Victim {
 		v, ok := m.judge(o, s, usual, total)
 		switch {
 		case !ok:
-		case float64(v.Blocks-v.Live) >= least*float64(v.Blocks) && int64(v.Blocks-v.Live) > m.cost.Load():
+		case m.worth(v.Blocks-v.Live, v.Blocks, least):
 			list = append(list, v)
 		case v.Blocks <= usual/mergeShort:
 			short = append(short, v)
@@ -104,6 +108,17 @@ func (m *Medium) Victims(most int) []Victim {
 		return cmp.Or(cmp.Compare(b.Score, a.Score), cmp.Compare(a.Ordinal, b.Ordinal))
 	})
 	return list[:min(most, len(list))]
+}
+
+// worth reports whether it pays to compact a segment of which at least a part of least
+// must be dead. Unless most of it goes, the gain must be well above what the manifest
+// costs, which will be dead itself: else compaction would feed on its own garbage.
+func (m *Medium) worth(dead, length atoll.BlockNo, least float64) bool {
+	cost := m.cost.Load()
+	if 2*dead < length {
+		cost = 2*cost + 8
+	}
+	return float64(dead) >= least*float64(length) && int64(dead) > cost
 }
 
 // judge returns a segment as a victim, and whether it can be one at all.

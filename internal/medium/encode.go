@@ -319,7 +319,7 @@ func (m *Medium) registerShards(ctx context.Context, copyset atoll.CopysetID, si
 	if err != nil {
 		return atoll.SegmentID{}, err
 	}
-	m.taken.Add(size.Bytes())
+	m.opts.Nodes.Account(copyset, size.Bytes()/int64(max(m.Info().Policy.Data, 1)))
 	m.settle(seg, entry{State: stateOpen, Lane: catalog.Shards, Copyset: copyset, Size: size})
 	return seg, nil
 }
@@ -335,7 +335,7 @@ func (m *Medium) abandonShards(ctx context.Context, seg atoll.SegmentID, code ca
 		return headAbandon(h, seg)
 	})
 	if err != nil {
-		m.log.Warn("coded segment not given up yet", "medium", m.id, "seg", seg, "err", err)
+		m.log.Warn("coded segment not released yet", "medium", m.id, "seg", seg, "err", err)
 		return // whoever registers the next one does it, or the next owner
 	}
 	if slices.Contains(m.own.head().Dropped, seg) {
@@ -462,14 +462,16 @@ func (m *Medium) uncoded() (u uncoded) {
 const uncodedShare = 64
 
 // Miscoded returns segments that are coded although the policy has no code, or
-// another one, the oldest first: they are to be moved.
+// another one, and narrow ones (Shortfall) while there are nodes for all replicas, the
+// oldest first: they are to be moved.
 func (m *Medium) Miscoded(most int) (list []Victim) {
-	policy := m.Info().Policy
+	policy, narrow := m.Info().Policy, m.narrowTest()
+	whole := m.opts.Nodes.Whole(policy)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	total, usual := m.table.spread(), m.usual()
 	m.table.each(func(o atoll.Ordinal, s *slot) {
-		if code := s.code(); code.Data == 0 || code == policy.Code() {
+		if code := s.code(); (code.Data == 0 || code == policy.Code()) && !(whole && narrow(s)) {
 			return
 		}
 		if v, ok := m.judge(o, s, usual, total); ok && len(list) < most {

@@ -23,6 +23,7 @@ type lane struct {
 	seq     uint64        // next sequence number while there is no writer
 	scanned bool          // seq is known (hot lane)
 	rolled  atomic.Int64  // count of blocks when a segment was sealed; -1 when noted
+	noted   atomic.Uint64 // ordinal of the segment with the last note; 0 before the first
 	given   atoll.Ordinal // last segment registered; belongs to the writer
 }
 
@@ -53,11 +54,16 @@ func (m *Medium) openLane(ctx context.Context, id catalog.Lane) (*stream.Writer,
 			return nil, err
 		}
 	}
-	reserve := func() bool { return id == catalog.Bulk || m.reserve.Load() > 0 }
+	class := func() stream.Class {
+		if id == catalog.Bulk || m.reserve.Load() > 0 {
+			return stream.Reclaim
+		}
+		return stream.Admitted
+	}
 	w, err := stream.OpenWriter(stream.WriterOptions{
-		Reserve: reserve,
-		Nodes:   m.opts.Nodes, Registry: registry{m}, Medium: m.id, Epoch: m.epoch, Lane: id, Seq: l.seq,
-		Policy: m.policy(), Lease: m.lease, Idle: m.opts.Idle, Log: m.log, Metrics: m.opts.Streams,
+		Class: class, Grow: m.Info().Policy.Segment == 0, Replicas: func() int { return m.Info().Policy.Replicas },
+		Nodes: m.opts.Nodes, Registry: registry{m}, Medium: m.id, Epoch: m.epoch, Lane: id, Seq: l.seq,
+		Policy: m.policy(), Lease: m.lease, Patient: m.opts.Patient, Idle: m.opts.Idle, Log: m.log, Metrics: m.opts.Streams,
 	})
 	if err != nil {
 		return nil, err
@@ -77,8 +83,7 @@ const smallVolume = 48
 
 // policy returns the medium's policy with the size of its segments: what the
 // record says, or else what suits the smallest disk (atoll.SegmentFor), and less
-// for a small volume. Each lane takes a segment on every node as soon as one
-// block is written.
+// for a small volume. A lane's segments grow up to that size.
 func (m *Medium) policy() catalog.Policy {
 	info := m.Info()
 	p := info.Policy
@@ -131,20 +136,22 @@ func (m *Medium) Roll(ctx context.Context, id catalog.Lane) error {
 // and takes the root for Checkpoint from that state; it is simplest to let no
 // append begin from before Mark until then. None of its bulk appends may be
 // between Submit and Live or Hold meanwhile (M4).
-func (m *Medium) Mark() Mark {
-	mark, err := m.mark()
+func (m *Medium) Mark(ctx context.Context) Mark {
+	mark, err := m.mark(ctx)
 	if err != nil {
-		m.log.Warn("mark not taken", "medium", m.id, "err", err)
+		if ctx.Err() == nil {
+			m.log.Warn("mark not taken", "medium", m.id, "err", err)
+		}
 		return Mark{}
 	}
 	return mark
 }
 
-func (m *Medium) mark() (Mark, error) {
+func (m *Medium) mark(ctx context.Context) (Mark, error) {
 	if err := m.check(); err != nil {
 		return Mark{}, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), atoll.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
 	defer cancel()
 	m.mu.Lock()
 	mark := m.mu.man.Mark
@@ -178,6 +185,8 @@ func (m *Medium) mark() (Mark, error) {
 func (m *Medium) tailMark(mark Mark, count int64) Mark {
 	if t, ok := m.lanes[catalog.Hot].w.Load().Tail(); ok {
 		mark.Ordinal, mark.Block, mark.Seq, mark.count = t.Ordinal, t.Block, t.Seq, count
+	} else {
+		mark.Seq = max(mark.Seq, t.Seq) // past entries that failed and may be in the log
 	}
 	mark.Bulk = max(mark.Bulk, lowest(m.own.head(), catalog.Bulk))
 	return mark
@@ -254,7 +263,7 @@ func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.Co
 		return atoll.SegmentID{}, r.m.note(err)
 	}
 	lane.given = seg.Ordinal
-	r.m.taken.Add(size.Bytes())
+	r.m.opts.Nodes.Account(copyset, size.Bytes())
 	r.m.settle(seg, entry{State: stateOpen, Lane: l, Copyset: copyset, Size: size})
 	return seg, nil
 }
@@ -293,7 +302,7 @@ func (m *Medium) shrunk(s catalog.Sealed) {
 	m.filled.Add(s.Length.Bytes())
 	m.metrics.filled(s.Length.Bytes())
 	if slot.size > s.Length {
-		m.taken.Add(-(slot.size - room(s.Length, slot.size)).Bytes())
+		m.opts.Nodes.Account(s.Seg.Copyset, -(slot.size - room(s.Length, slot.size)).Bytes())
 	}
 }
 

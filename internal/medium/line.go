@@ -53,7 +53,7 @@ func (l *line) owner(o atoll.Ordinal) (atoll.MediumID, bool) {
 func (l *line) read(ctx context.Context, o atoll.Ordinal, block atoll.BlockNo, dst []byte, sums []uint32) error {
 	i := l.find(o)
 	if i < 0 {
-		return fmt.Errorf("read segment %d: it is no ancestor's: %w", o, atoll.ErrNotExist)
+		return fmt.Errorf("read segment %d: it belongs to no ancestor: %w", o, atoll.ErrNotExist)
 	}
 	return l.from[i].read(ctx, o, block, dst, sums)
 }

@@ -119,6 +119,7 @@ func (m *Medium) writeManifest(ctx context.Context, ck *checkpoint) error {
 	}
 	m.metrics.manifest(time.Since(start))
 	m.metrics.made(ck.made())
+	m.adopted.Add(1)
 	m.observe()
 	m.kick(m.sweeps)
 	return nil

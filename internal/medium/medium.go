@@ -32,6 +32,9 @@ type Options struct {
 	// Force has Open go on, on an operator's word, where only one copy of a segment
 	// is left and may lack the last writes (stream.Force).
 	Force bool
+	// Patient reports whether appends and reads wait for a lease in doubt for
+	// stream.MaxOutage instead of atoll.RequestTimeout. Nil: never.
+	Patient func() bool
 	// Wait is how long Open waits for another owner's lease to end; 0 means a
 	// little more than atoll.LeaseTTL.
 	Wait time.Duration
@@ -76,22 +79,20 @@ type Medium struct {
 	root    []byte               // kind's root as loaded; never changed
 	line    atomic.Pointer[line] // ancestors; nil if it has none
 
-	appended    atomic.Int64 // blocks in the hot lane from the mark at Open on
-	reserve     atomic.Int32 // calls for which the hot lane may use the nodes' reserve
-	written     atomic.Int64 // blocks of own records since Open
-	cost        atomic.Int64 // blocks of the last manifest
-	copied      atomic.Int64 // bytes that compaction copied since Open
-	filled      atomic.Int64 // bytes of segments sealed since Open
-	born        time.Time
-	weighed     atomic.Int64 // nanoseconds after born when the next two were counted; 0 never
-	reclaimable atomic.Int64
-	waiting     atomic.Int64
-	taken       atomic.Int64  // bytes by which the room of its segments grew since Open, one copy
-	copies      chan struct{} // room for those who compact at once
-	encodes     chan struct{} // room for one: whoever encodes
-	moves       chan struct{} // room for one: whoever has copied and changes the manifest
-	manifests   chan struct{} // room for one: whoever writes a manifest
-	updates     chan struct{} // room for one: whoever changes the record
+	appended  atomic.Int64 // blocks in the hot lane from the mark at Open on
+	reserve   atomic.Int32 // calls for which the hot lane may use the nodes' last reserve
+	written   atomic.Int64 // blocks of own records since Open
+	cost      atomic.Int64 // blocks of the last manifest
+	copied    atomic.Int64 // bytes that compaction copied since Open
+	filled    atomic.Int64 // bytes of segments sealed since Open
+	born      time.Time
+	adopted   atomic.Int64 // manifests written since Open
+	garbage   atomic.Pointer[Garbage]
+	copies    chan struct{} // room for those who compact at once
+	encodes   chan struct{} // room for one: whoever encodes
+	moves     chan struct{} // room for one: whoever has copied and changes the manifest
+	manifests chan struct{} // room for one: whoever writes a manifest
+	updates   chan struct{} // room for one: whoever changes the record
 
 	tenure atomic.Pointer[tenure]
 	dead   atomic.Bool // the epoch or lease is lost, or the medium is closed
@@ -115,8 +116,6 @@ type Medium struct {
 		copied     []*copied       // compactions that wait for a manifest
 		isLost     bool
 		shown      shown // in the gauges
-		reports    int64 // tells the reports of nodes that Pressure saw last
-		reported   int64 // taken, when they were new
 	}
 }
 
@@ -425,7 +424,7 @@ func (m *Medium) Update(ctx context.Context, change func(*catalog.Medium)) error
 func (m *Medium) Doubt() { m.unsure.Store(true) }
 
 // Close makes what was appended durable, seals the open segments and gives the
-// medium up. After an error the lease keeps others out until it ends, and
+// medium up. After an error the next Open recovers it as after a crash, and
 // nothing that was acknowledged is lost. The medium is unusable afterwards in
 // either case. The kind has stopped using it before.
 func (m *Medium) Close(ctx context.Context) error { return m.HandOver(ctx, atoll.UUID{}) }
@@ -440,6 +439,7 @@ func (m *Medium) HandOver(ctx context.Context, heir atoll.UUID) error {
 	}
 	m.stop()
 	m.wg.Wait()
+	caller := ctx
 	ctx, cancel := context.WithTimeout(ctx, 2*atoll.RequestTimeout)
 	defer m.wg.Wait()
 	defer cancel()
@@ -453,19 +453,27 @@ func (m *Medium) HandOver(ctx context.Context, heir atoll.UUID) error {
 	})
 	var errs []error
 	if !m.dead.Load() { // of a medium that was open for a moment only, too, the log tells whose it is
-		errs = append(errs, m.writeNote(ctx))
+		if err := m.writeNote(ctx); !errors.Is(err, atoll.ErrNoSpace) { // the head has what it repeats
+			errs = append(errs, err)
+		}
+		m.removeAtClose(ctx)
 	}
 	m.closed.Store(true)
 	for i := range m.lanes {
 		errs = append(errs, m.closeLane(ctx, &m.lanes[i]))
 	}
 	err := errors.Join(errs...)
-	if !m.dead.Load() && err == nil {
+	held := !m.dead.Load()
+	if held && err == nil {
 		err = m.own.leave(ctx, heir, !m.unsure.Load())
+		held = heir.IsZero() // a successor may have got it despite an error
 	}
 	m.lose(nil)
 	m.observe()
 	if err != nil {
+		if held {
+			m.own.abandon(caller)
+		}
 		return fmt.Errorf("close medium %v: %w", m.id, err)
 	}
 	m.log.Info("medium closed", "medium", m.id, "epoch", m.epoch, "heir", heir)

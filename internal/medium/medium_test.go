@@ -116,7 +116,7 @@ func (k *toy) put(key, value uint64) error {
 }
 
 func (k *toy) checkpoint() error {
-	mark := k.m.Mark()
+	mark := k.m.Mark(context.Background())
 	var root []byte
 	for key, at := range k.at {
 		root = binary.LittleEndian.AppendUint64(root, key)

@@ -32,22 +32,22 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		segmentsRemoved: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "atoll_gc_segments_removed_total", Help: "Dead segments removed from all their nodes."}),
 		manifestBytes: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "atoll_medium_manifest_bytes_total", Help: "Bytes written for manifests, one copy, by part."}, []string{"part"}),
+			Name: "atoll_medium_manifest_bytes_total", Help: "Bytes written for manifests, one replica, by part."}, []string{"part"}),
 		versionsMade: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "atoll_snapshot_total", Help: "Versions made of media owned here."}),
+			Name: "atoll_snapshot_total", Help: "Versions made of media open here."}),
 		versions: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "atoll_medium_versions", Help: "Versions of the media owned here, with hidden ones."}),
+			Name: "atoll_medium_versions", Help: "Versions of the media open here, with hidden ones."}),
 		liveBytes: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "atoll_gc_live_bytes", Help: "Bytes that versions and present states of media owned here refer to, one copy."}),
+			Name: "atoll_gc_live_bytes", Help: "Bytes that versions and current states of media open here refer to, one replica."}),
 		deadBytes: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "atoll_gc_dead_bytes", Help: "Bytes in sealed segments of media owned here that nothing refers to, one copy."}),
+			Name: "atoll_gc_dead_bytes", Help: "Bytes in sealed segments of media open here that nothing refers to, one replica."}),
 		movedBytes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "atoll_gc_moved_bytes_total", Help: "Bytes copied by compaction, one copy."}),
+			Name: "atoll_gc_moved_bytes_total", Help: "Bytes copied by compaction, one replica."}),
 		reclaimedBytes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "atoll_gc_reclaimed_bytes_total", Help: "Bytes of segments removed from all their nodes, one copy."}),
+			Name: "atoll_gc_reclaimed_bytes_total", Help: "Bytes of segments removed from all their nodes, one replica."}),
 	}
 	m.writtenBytes = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "atoll_medium_written_bytes_total", Help: "Bytes of all segments sealed, one copy: data, map pages, manifests, what compaction copied, and headers."})
+		Name: "atoll_medium_written_bytes_total", Help: "Bytes of all segments sealed, one replica: data, map pages, manifests, what compaction copied, and headers."})
 	reg.MustRegister(m.manifestSeconds, m.openSeconds, m.segmentsRemoved, m.manifestBytes, m.versionsMade, m.versions,
 		m.liveBytes, m.deadBytes, m.movedBytes, m.reclaimedBytes, m.writtenBytes)
 	return m

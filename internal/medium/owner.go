@@ -125,7 +125,7 @@ func (o *owner) leave(ctx context.Context, heir atoll.UUID, clean bool) error {
 		case now.Process == heir:
 			return nil // which may have opened it already
 		case now.Epoch != old.Epoch:
-			return fmt.Errorf("hand over medium %v: epoch %v stands, ours is %v: %w", old.Medium, now.Epoch, old.Epoch, atoll.ErrFenced)
+			return fmt.Errorf("hand over medium %v: the current epoch is %v, ours is %v: %w", old.Medium, now.Epoch, old.Epoch, atoll.ErrFenced)
 		case errors.Is(err, atoll.ErrFenced):
 			if _, err := o.catalog.SwapHead(ctx, headLeft(now, atoll.UUID{}, clean)); err != nil {
 				return fmt.Errorf("give medium %v up: %w", old.Medium, err)
@@ -138,6 +138,15 @@ func (o *owner) leave(ctx context.Context, heir atoll.UUID, clean bool) error {
 			return fmt.Errorf("hand over medium %v: %w", old.Medium, err)
 		}
 	}
+}
+
+// abandon gives up a medium that could not be closed, so that others need not wait for the
+// end of a lease that its process goes on renewing. If it fails, this process can still
+// open the medium again.
+func (o *owner) abandon(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_ = o.change(ctx, func(h catalog.Head) (catalog.Head, error) { return headLeft(h, atoll.UUID{}, false), nil })
 }
 
 // added lists the copysets of the segments that want registers.
@@ -171,7 +180,7 @@ func (o *owner) settle(ctx context.Context, want catalog.Head, cause error) (don
 		o.put(got)
 		return sameHead(got, want), nil
 	}
-	err = fmt.Errorf("change head of medium %v: epoch %v stands, ours is %v: %w", want.Medium, got.Epoch, want.Epoch, atoll.ErrFenced)
+	err = fmt.Errorf("change head of medium %v: the current epoch is %v, ours is %v: %w", want.Medium, got.Epoch, want.Epoch, atoll.ErrFenced)
 	o.lose(err)
 	return false, err
 }

@@ -53,7 +53,7 @@ func (m *Medium) keep(ctx context.Context) {
 		err := m.keepOnce(ctx)
 		switch {
 		case err != nil && ctx.Err() == nil:
-			m.log.Warn("manifest not written; will be tried again", "medium", m.id, "err", err)
+			m.log.Warn("manifest not written; retrying", "medium", m.id, "err", err)
 			again.Reset(pause)
 			pause = min(2*pause, 30*time.Second)
 		case m.lanes[catalog.Hot].rolled.Load() >= 0:
@@ -77,13 +77,33 @@ func (m *Medium) keepOnce(ctx context.Context) error {
 // writeNote repeats the head in the log after a roll of the hot lane, once the
 // kind has gone on in the next segment: an idle medium opens no segment for it.
 func (m *Medium) writeNote(ctx context.Context) error {
-	rolled := &m.lanes[catalog.Hot].rolled
-	if n := rolled.Load(); n < 0 || n == m.appended.Load() || !rolled.CompareAndSwap(n, -1) {
+	hot := &m.lanes[catalog.Hot]
+	n := hot.rolled.Load()
+	if n < 0 || n == m.appended.Load() && !m.tailLacksNote() || !hot.rolled.CompareAndSwap(n, -1) {
 		return nil
 	}
 	h := m.own.head()
-	_, err := m.appendOwn(ctx, catalog.Hot, kindNote, uint64(h.Epoch), encodeNote(&h, m.noted(h)))
+	ref, err := m.appendOwn(ctx, catalog.Hot, kindNote, uint64(h.Epoch), encodeNote(&h, m.noted(h)))
+	if err == nil {
+		hot.noted.Store(uint64(ref.Ordinal))
+	} else if ctx.Err() != nil { // interrupted by Close, which writes it
+		hot.rolled.CompareAndSwap(-1, n)
+	}
 	return m.note(err)
+}
+
+// tailLacksNote reports whether the newest segment of the hot lane was written to and has
+// no note. That is so when the last append caused a roll, and Find would then not learn
+// whose medium this is. A segment that is sealed counts only if no note was written at all.
+func (m *Medium) tailLacksNote() bool {
+	hot := &m.lanes[catalog.Hot]
+	w := hot.w.Load()
+	if w == nil {
+		return false
+	}
+	t, written := w.Tail()
+	noted := atoll.Ordinal(hot.noted.Load())
+	return written && t.Ordinal > noted && (noted == 0 || unsealedOrdinal(m.own.head(), t.Ordinal))
 }
 
 // sweep removes dropped segments from nodes when their grace time has passed,
@@ -140,6 +160,24 @@ const (
 	doomsAtATime = 4
 )
 
+// closeRemoval bounds how long Close waits for nodes to remove segments.
+const closeRemoval = time.Second
+
+// removeAtClose deletes the doomed segments without waiting for their grace time (M10):
+// nobody else would before the medium is opened again. The sweeper has ended.
+func (m *Medium) removeAtClose(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, closeRemoval)
+	defer cancel()
+	m.mu.Lock()
+	for i := range m.mu.doomed {
+		if d := &m.mu.doomed[i]; !d.failed {
+			d.due = time.Time{}
+		}
+	}
+	m.mu.Unlock()
+	m.removeDoomed(ctx)
+}
+
 // removeDoomed deletes segments whose grace time has passed from their nodes,
 // some at once: a node that does not answer holds each of them up.
 func (m *Medium) removeDoomed(ctx context.Context) {
@@ -188,7 +226,9 @@ func (m *Medium) remove(ctx context.Context, o atoll.Ordinal) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.metrics.removed(s.length.Bytes())
-	m.taken.Add(-s.taken(m.usual()).Bytes())
+	if s.length > 0 { // an abandoned one was given back then
+		m.opts.Nodes.Account(copyset, -s.taken(m.usual()).Bytes()/int64(max(s.code().Data, 1)))
+	}
 	m.table.chunkOf(o).dirty = true
 	if st, _, _ := s.get(); st == stateDropped {
 		s.setState(stateGone)
@@ -289,7 +329,7 @@ func (m *Medium) removeLeftovers(ctx context.Context) {
 		}
 	}
 	if unknown > 0 {
-		m.log.Warn("nodes hold segments that no record knows; they are kept", "medium", m.id, "count", unknown)
+		m.log.Warn("nodes hold segments that no record references; keeping them", "medium", m.id, "count", unknown)
 	}
 }
 

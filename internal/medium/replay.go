@@ -93,7 +93,7 @@ func (m *Medium) hotSince() (Mark, []catalog.Sealed, error) {
 		known := st != stateNone && (st != stateOpen || slices.ContainsFunc(h.Unsealed, func(u catalog.Unsealed) bool { return u.Seg.Ordinal == o }))
 		switch {
 		case !known:
-			return mark, nil, fmt.Errorf("replay medium %v: nothing tells what became of segment %d: %w", m.id, o, atoll.ErrCorrupt)
+			return mark, nil, fmt.Errorf("replay medium %v: no record of what happened to segment %d: %w", m.id, o, atoll.ErrCorrupt)
 		case st == stateLive:
 			if _, lane, cs := s.get(); lane == catalog.Hot {
 				segs = append(segs, catalog.Sealed{Seg: atoll.SegmentID{Medium: m.id, Ordinal: o, Copyset: cs}, Length: s.length})

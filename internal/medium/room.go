@@ -1,7 +1,7 @@
 package medium
 
 import (
-	"cmp"
+	"context"
 	"slices"
 	"time"
 
@@ -9,72 +9,96 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
-// Room is what space there is for the next segments of a medium, in bytes of one
-// copy, on the fullest node that they need if they get those with the most room.
+// Room is what space there is for the next segments of a medium, in bytes of one copy.
+// The first fields tell of the fullest node that these need if they get the nodes with
+// most free space.
 type Room struct {
 	Total   int64 // of that node; 0 when no node has reported
-	Free    int64 // for new segments, up to the high-water mark; below 0 beyond it
+	Free    int64 // for new segments, down to the reserve that users leave; below 0 inside it
 	Open    int64 // what open segments of the hot lane have left
 	Coming  int64 // what compacted and dropped segments give back when their grace times end
 	Segment int64 // a segment
+
+	// Capacity is what all nodes together hold with the medium's number of copies, and
+	// Available how much of that is free. Available is Free when that is not above 0.
+	Capacity, Available int64
+	Copies              int
 }
 
-// Room returns what space there is. It follows what the medium itself writes and
-// frees at once, and what others do within a second or so.
+// Room returns what space there is. It follows what this process writes and frees at
+// once, and what others do within a second, sooner when space is short.
 func (m *Medium) Room() Room {
-	r, _ := m.room()
+	r := m.nodeRoom()
+	if r.Total > 0 {
+		r.Open, r.Coming = m.Unfilled(catalog.Hot), m.coming()
+	}
 	return r
 }
+
+// RefreshRoom returns when Room is as recent as it can be; half a second at most.
+func (m *Medium) RefreshRoom(ctx context.Context) { m.opts.Nodes.RefreshSpace(ctx) }
 
 // Pressure returns how full the cluster is for this medium, 0 to 1: used over
 // total bytes of the node that Room tells of. At 0.95 (atoll.HighWaterPercent)
 // there is no room for another segment. 0 when no node has reported.
 func (m *Medium) Pressure() float64 {
-	_, p := m.room()
-	return p
-}
-
-func (m *Medium) room() (Room, float64) {
 	const mark = atoll.HighWaterPercent / 100.
-	policy := m.policy()
-	size := int64(policy.Segment) * atoll.BlockSize
-	type node struct{ total, free int64 }
-	var list []node
-	seen := int64(0) // changes with every report
-	for id, n := range m.opts.Catalog.State().Nodes {
-		r := n.Report
-		if n.State != catalog.NodeActive || !n.Up || r.Total <= 0 {
-			continue
-		}
-		seen += r.At.UnixNano() + r.Free*int64(id)
-		free := r.Free - r.Total/100*(100-atoll.HighWaterPercent)
-		if r.Full {
-			free = min(free, 0)
-		}
-		list = append(list, node{r.Total, free})
+	r := m.nodeRoom()
+	if r.Total == 0 {
+		return 0
 	}
-	if len(list) == 0 {
-		return Room{Segment: size}, 0
-	}
-	slices.SortFunc(list, func(a, b node) int { return cmp.Compare(b.free, a.free) })
-	copies := min(len(list), max(policy.Replicas, policy.Data+policy.Parity, 1))
-	n := list[copies-1]
-	n.free -= m.grown(seen) * int64(copies) / int64(len(list))
-	r := Room{Total: n.total, Free: n.free, Open: m.unfilled(), Coming: m.coming(), Segment: size}
-	used := mark*float64(n.total) - float64(n.free)
-	last := mark*float64(n.total) - float64(min(size, n.total/4))
-	return r, min(max(mark*used/last, 0), 1)
+	usable := r.Total - atoll.ReservesFor(r.Total).Users
+	return min(max(mark*float64(usable-r.Free)/float64(usable-min(r.Segment, r.Total/4)), 0), 1)
 }
 
-// unfilled returns what the open segments of the hot lane have left.
-func (m *Medium) unfilled() (left int64) {
-	w := m.lanes[catalog.Hot].w.Load()
+// nodeRoom is the part of Room that the nodes tell.
+func (m *Medium) nodeRoom() Room {
+	policy := m.policy()
+	r := Room{Segment: int64(policy.Segment) * atoll.BlockSize, Copies: max(policy.Replicas, 1)}
+	list := m.opts.Nodes.Space()
+	if len(list) == 0 {
+		return r
+	}
+	r.Copies = min(r.Copies, len(list))
+	r.Total, r.Free = list[r.Copies-1].Total, list[r.Copies-1].Free
+	sizes := make([]int64, len(list))
+	for i, s := range list {
+		sizes[i] = max(s.Free, 0)
+	}
+	if r.Available = r.Free; r.Free > 0 {
+		r.Available = holds(sizes, r.Copies)
+	}
+	for i, s := range list {
+		sizes[i] = s.Total - atoll.ReservesFor(s.Total).Users
+	}
+	slices.Sort(sizes)
+	slices.Reverse(sizes)
+	r.Capacity = holds(sizes, r.Copies)
+	return r
+}
+
+// holds returns how many bytes fit on nodes of the given sizes, the largest first, when
+// each byte is on that many different ones.
+func holds(sizes []int64, copies int) int64 {
+	var sum int64
+	for _, n := range sizes {
+		sum += n
+	}
+	for i := 0; copies > 1 && sizes[i] > sum/int64(copies); i++ { // it takes one copy of everything
+		sum, copies = sum-sizes[i], copies-1
+	}
+	return sum / int64(copies)
+}
+
+// Unfilled returns how many bytes the open segments of a lane have left.
+func (m *Medium) Unfilled(lane catalog.Lane) (left int64) {
+	w := m.lanes[lane].w.Load()
 	if w == nil {
 		return 0
 	}
 	tail, _ := w.Tail()
 	for _, u := range m.own.head().Unsealed {
-		if u.Lane == catalog.Hot && u.Seg.Ordinal >= tail.Ordinal {
+		if u.Lane == lane && u.Seg.Ordinal >= tail.Ordinal {
 			left += u.Size.Bytes()
 			if u.Seg.Ordinal == tail.Ordinal {
 				left -= min(tail.Block, u.Size).Bytes()
@@ -101,17 +125,4 @@ func (m *Medium) coming() (sum int64) {
 		}
 	}
 	return sum
-}
-
-// grown returns by how much more the medium's segments take, one copy, than when
-// the reports of nodes were first seen that are in force: they come once a
-// second, and much can be written in one.
-func (m *Medium) grown(seen int64) int64 {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	now := m.taken.Load()
-	if m.mu.reports != seen {
-		m.mu.reports, m.mu.reported = seen, now
-	}
-	return now - m.mu.reported
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 )
 
 // Stats is what a medium says of itself.
@@ -29,6 +30,8 @@ type Stats struct {
 	Log         int64 // bytes appended to the hot lane since the mark
 	Unverified  int   // copies not known to be whole
 	Listed      int   // segments in the head, waiting for a manifest
+
+	garbage Garbage
 }
 
 // Stats counts. Its cost is proportional to the number of segments.
@@ -43,6 +46,7 @@ func (m *Medium) Stats() Stats {
 	usual := m.usual()
 	total := m.table.spread()
 	m.table.each(func(o atoll.Ordinal, sl *slot) { m.addStats(&s, o, sl, usual, total) })
+	s.garbage.reclaimable, s.garbage.waiting = s.Reclaimable, s.Waiting
 	return s
 }
 
@@ -56,6 +60,7 @@ func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.Block
 	case stateOpen:
 		s.Segments++
 		s.Open++
+		s.garbage.Marked += m.deadAtMark(o, sl)
 		s.Live += int64(sl.live.Load()) * atoll.BlockSize
 	case stateLive:
 		s.Segments++
@@ -65,7 +70,14 @@ func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.Block
 		s.Dead += dead
 		if m.before(&m.mu.man.Mark, lane, o) {
 			s.Reclaimable += dead
+			if sl.hold.Load() == 0 && m.worth(atoll.BlockNo(dead/atoll.BlockSize), sl.length, LeastDead) {
+				s.garbage.Ready += dead
+			}
 		} else {
+			s.garbage.Marked += m.deadAtMark(o, sl)
+			if lane == catalog.Bulk && m.worth(atoll.BlockNo(dead/atoll.BlockSize), sl.length, LeastDead) {
+				s.garbage.Marked += dead
+			}
 			s.Waiting += max(sl.taken(usual), usual/waitingShare).Bytes()
 		}
 	case stateVirtual:
@@ -84,6 +96,16 @@ func (m *Medium) addStats(s *Stats, o atoll.Ordinal, sl *slot, usual atoll.Block
 			s.Degraded++
 		}
 	}
+}
+
+// deadAtMark returns the dead bytes before the mark in the segment that the mark is in.
+func (m *Medium) deadAtMark(o atoll.Ordinal, sl *slot) int64 {
+	mark := &m.mu.man.Mark
+	dead := mark.Block - min(mark.Block, atoll.BlockNo(sl.live.Load()))
+	if o != mark.Ordinal || !m.worth(dead, max(mark.Block, sl.length), LeastDead) {
+		return 0
+	}
+	return dead.Bytes()
 }
 
 // addRaw counts what a sealed segment takes on all nodes together.
@@ -130,8 +152,7 @@ const reclaimEvery = 100 * time.Millisecond
 // Reclaimable returns how many bytes, one copy, compaction and the end of grace
 // times may still give back. It is cheap: what it says may be a little old.
 func (m *Medium) Reclaimable() int64 {
-	m.weigh()
-	return m.reclaimable.Load()
+	return m.Garbage().reclaimable
 }
 
 // waitingShare is the part of the usual size that a segment counts at least in
@@ -144,17 +165,30 @@ const waitingShare = 16
 // time; a short one counts as 1/16 of a full one, so that they do not pile up.
 // It is cheap: what it says may be a little old.
 func (m *Medium) Waiting() int64 {
-	m.weigh()
-	return m.waiting.Load()
+	return m.Garbage().waiting
 }
 
-// weigh counts again if the last time is long ago.
-func (m *Medium) weigh() {
-	now := int64(time.Since(m.born))
-	if at := m.weighed.Load(); at == 0 || now-at > int64(reclaimEvery) {
-		s := m.Stats()
-		m.reclaimable.Store(s.Reclaimable)
-		m.waiting.Store(s.Waiting)
-		m.weighed.Store(max(now, 1))
+// Garbage is the dead bytes, one copy, that reclaim can give back on a full cluster. What
+// died after the last checkpoint is not known yet, and segments with little of it are
+// left out.
+type Garbage struct {
+	Ready  int64 // in segments that Victims would return, or that nodes are about to remove
+	Marked int64 // in segments that the mark has yet to pass: they need a checkpoint first
+
+	reclaimable, waiting int64
+	counted              time.Duration // after Medium.born
+	adopted              int64         // Medium.adopted then
+}
+
+// Garbage is cheap: it counts again after a manifest, or when the last time is long ago.
+func (m *Medium) Garbage() Garbage {
+	now, adopted := time.Since(m.born), m.adopted.Load()
+	if g := m.garbage.Load(); g != nil && g.adopted == adopted && now-g.counted <= reclaimEvery {
+		return *g
 	}
+	g := m.Stats().garbage
+	g.Ready += m.coming()
+	g.counted, g.adopted = now, adopted
+	m.garbage.Store(&g)
+	return g
 }

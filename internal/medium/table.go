@@ -308,9 +308,9 @@ func (s *slot) taken(usual atoll.BlockNo) atoll.BlockNo {
 
 // room returns what a segment takes on disks that was made with a size and
 // sealed at length; 0 while it is open. Nodes take back the rest of one that was
-// sealed short.
+// sealed short, or whose file is of no use for another.
 func room(length, size atoll.BlockNo) atoll.BlockNo {
-	if length == 0 || length >= size-size/4 {
+	if length == 0 || length >= size-size/4 && atoll.IsSegmentSize(size) {
 		return max(length, size)
 	}
 	return length

@@ -8,6 +8,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/stream"
 )
 
 // tenure is the owning of a medium under one session. An owner whose session was lost,
@@ -39,12 +40,24 @@ func (m *Medium) lease() error {
 
 // Serving returns nil when the process may act as the owner, and is to be asked after a
 // read, before anybody gets what was read. While the catalog does not say whether the
-// lease holds it waits, at most until ctx ends or for atoll.RequestTimeout, and then
-// returns ErrUnavailable. ErrFenced when ownership is lost, ErrClosed after Close.
+// lease holds it waits, at most until ctx ends or for atoll.RequestTimeout (see
+// Options.Patient), and then returns ErrUnavailable. ErrFenced when ownership is lost,
+// ErrClosed after Close.
 func (m *Medium) Serving(ctx context.Context) error {
 	if m.Serves() {
 		return nil
 	}
+	for begun := time.Now(); ; {
+		err := m.awaitLease(ctx)
+		patient := m.opts.Patient != nil && m.opts.Patient() && time.Since(begun) < stream.MaxOutage
+		if !patient || ctx.Err() != nil || !errors.Is(err, atoll.ErrUnavailable) {
+			return err
+		}
+	}
+}
+
+// awaitLease is Serving for atoll.RequestTimeout at most.
+func (m *Medium) awaitLease(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
 	defer cancel()
 	for {
@@ -97,7 +110,7 @@ func (m *Medium) follow(ctx context.Context) error {
 		case err == nil:
 			m.tenure.Store(&tenure{session: next, over: make(chan struct{})})
 			close(old.over)
-			m.log.InfoContext(ctx, "medium goes on under another session", "medium", m.id, "epoch", m.epoch)
+			m.log.InfoContext(ctx, "medium continues under a new session", "medium", m.id, "epoch", m.epoch)
 			return nil
 		case errors.Is(err, atoll.ErrFenced), errors.Is(err, atoll.ErrNotExist):
 			return err

@@ -77,7 +77,7 @@ func OpenView(ctx context.Context, opts Options, id atoll.MediumID, spec Version
 // open pins what spec names, and then looks again whether it is still there.
 func (v *View) open(ctx context.Context, spec VersionSpec) error {
 	if spec.IsZero() {
-		return fmt.Errorf("the present state is no version: %w", atoll.ErrInvalid)
+		return fmt.Errorf("the current state is not a version: %w", atoll.ErrInvalid)
 	}
 	k, err := v.from.current(ctx)
 	for range maxLoads {

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/host"
 )
 
@@ -166,12 +167,11 @@ func (x *index) bytes() int { return 4*(len(x.crcs)+len(x.batches)) + 64 }
 // indexes keeps the indexes of sealed segments in memory, whole or in pieces, up
 // to a size.
 type indexes struct {
-	max int
-	mu  struct {
+	part *budget.Part
+	mu   struct {
 		sync.Mutex
-		m     map[indexKey]*list.Element
-		lru   list.List // of *indexEntry
-		bytes int
+		m   map[indexKey]*list.Element
+		lru list.List // of *indexEntry
 	}
 }
 
@@ -190,9 +190,16 @@ type indexEntry struct {
 	x   *index
 }
 
-func newIndexes(max int) *indexes {
-	c := &indexes{max: max}
+func newIndexes(share *budget.Share) *indexes {
+	c := &indexes{}
 	c.mu.m = make(map[indexKey]*list.Element)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.part = share.Join(func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.trim()
+	})
 	return c
 }
 
@@ -213,8 +220,13 @@ func (c *indexes) put(id atoll.SegmentID, piece int32, x *index) {
 	key := indexKey{id, piece}
 	c.drop(c.mu.m[key])
 	c.mu.m[key] = c.mu.lru.PushBack(&indexEntry{key, x})
-	c.mu.bytes += x.bytes()
-	for c.mu.bytes > c.max && c.mu.lru.Len() > 1 {
+	c.part.Add(int64(x.bytes()))
+	c.trim()
+}
+
+// trim drops what is too much, but for the newest. mu is held.
+func (c *indexes) trim() {
+	for c.part.Used() > c.part.Limit() && c.mu.lru.Len() > 1 {
 		c.drop(c.mu.lru.Front())
 	}
 }
@@ -235,5 +247,5 @@ func (c *indexes) drop(el *list.Element) {
 	e := el.Value.(*indexEntry)
 	c.mu.lru.Remove(el)
 	delete(c.mu.m, e.key)
-	c.mu.bytes -= e.x.bytes()
+	c.part.Add(-int64(e.x.bytes()))
 }

@@ -315,7 +315,8 @@ func (c *Committer) writeBeside() {
 }
 
 // flush makes durable what was written without a flush of its own: what one
-// flush serves by one, all else by a sync of its file.
+// flush serves by one, all else by a sync of its file. That a run is shared is only
+// an expectation until its file has confirmed it here, after the write.
 func flush(list []*haul) {
 	var last *part
 	alone := false
@@ -329,6 +330,7 @@ func flush(list []*haul) {
 		}
 	}
 	each(func(r *part) {
+		r.shared = r.shared && r.seg.handle.file.InPlace(r.base.Bytes(), (r.end()-r.base).Bytes())
 		if r.shared {
 			last = r
 		} else {

@@ -16,8 +16,8 @@ const minSegmentBlocks = 4
 
 // Create implements wire.Node.
 func (n *Node) Create(ctx context.Context, id atoll.SegmentID, epoch atoll.Epoch, blocks atoll.BlockNo) error {
-	reserve := blocks&wire.Reserve != 0
-	if blocks &^= wire.Reserve; blocks < minSegmentBlocks || blocks > atoll.MaxSegmentBlocks {
+	class := blocks & (wire.Reserve | wire.Reclaim)
+	if blocks &^= class; blocks < minSegmentBlocks || blocks > atoll.MaxSegmentBlocks {
 		return fmt.Errorf("create segment %v of %d blocks: %w", id, blocks, atoll.ErrInvalid)
 	}
 	if err := n.control(ctx, id); err != nil {
@@ -34,7 +34,7 @@ func (n *Node) Create(ctx context.Context, id atoll.SegmentID, epoch atoll.Epoch
 	if s, err := n.lookup(id); err == nil {
 		return n.createAgain(s, epoch)
 	}
-	if err := n.create(state{id: id, flags: exists, size: blocks, epoch: epoch}, reserve); err != nil {
+	if err := n.create(state{id: id, flags: exists, size: blocks, epoch: epoch}, class); err != nil {
 		return fmt.Errorf("create segment %v: %w", id, err)
 	}
 	return nil
@@ -57,7 +57,7 @@ func (n *Node) createAgain(s *seg, epoch atoll.Epoch) error {
 	if !empty || !fits {
 		return fmt.Errorf("create segment %v: %w", s.id, atoll.ErrExist)
 	}
-	return n.states.put(st, true)
+	return n.putState(st)
 }
 
 // createMissing makes the file of a segment anew that was lost, to be filled
@@ -65,7 +65,7 @@ func (n *Node) createAgain(s *seg, epoch atoll.Epoch) error {
 func (n *Node) createMissing(s *seg, epoch atoll.Epoch) error {
 	f, err := n.createFile(s.id, "")
 	if err != nil {
-		return fmt.Errorf("create segment %v anew: %w", s.id, err)
+		return fmt.Errorf("recreate segment %v: %w", s.id, err)
 	}
 	n.handles.release(n.handles.add(s.id, f))
 	s.mu.Lock()
@@ -76,15 +76,15 @@ func (n *Node) createMissing(s *seg, epoch atoll.Epoch) error {
 	st := m.st
 	s.mu.Unlock()
 	n.indexes.forget(s.id)
-	n.log.Info("lost segment made anew", "seg", s.id)
+	n.log.Info("lost segment recreated", "seg", s.id)
 	return n.putState(st)
 }
 
 // create makes the file and then the state (S3). The file stays if the state
-// cannot be written: the next open finds it. With reserve it may take the room
-// beyond the high-water mark.
-func (n *Node) create(st state, reserve bool) error {
-	slot, err := n.reserve(st.size, reserve)
+// cannot be written: the next open finds it. class has the bits that let it
+// go beyond the high-water mark.
+func (n *Node) create(st state, class atoll.BlockNo) error {
+	slot, err := n.reserve(st.size, class)
 	if err != nil {
 		return err
 	}
@@ -102,9 +102,8 @@ func (n *Node) create(st state, reserve bool) error {
 		st.flags |= prewritten
 	}
 	n.handles.release(n.handles.add(st.id, f))
-	if err := n.states.put(st, true); err != nil {
+	if err := n.putState(st); err != nil {
 		n.unreserve(st.size)
-		n.diskFailed(err)
 		return err
 	}
 	s := &seg{id: st.id}
@@ -191,11 +190,15 @@ func (s *seg) noteLength() state {
 
 // putState makes a state durable.
 func (n *Node) putState(st state) error {
-	if err := n.states.put(st, true); err != nil {
-		n.diskFailed(err)
-		return err
+	err := n.states.put(st, true)
+	// The states file is rewritten now and then, and no segment is deleted without it.
+	if errors.Is(err, atoll.ErrNoSpace) && (n.ballast.release(n.states.bytes()+ballastSlack) || n.slots.drop()) {
+		err = n.states.put(st, true)
 	}
-	return nil
+	if err != nil {
+		n.diskFailed(err)
+	}
+	return err
 }
 
 // fenceAbsent fences a segment that is not here.
@@ -335,6 +338,7 @@ func (n *Node) Seal(ctx context.Context, id atoll.SegmentID, epoch atoll.Epoch, 
 		return fmt.Errorf("seal segment %v: %w", id, err)
 	}
 	n.setSealed(s, foot)
+	n.shrinkIfTight(s)
 	return nil
 }
 
@@ -407,14 +411,14 @@ func (n *Node) cutFooter(s *seg, f host.File, foot *segment.Footer) error {
 		return err
 	}
 	if h.Next() != foot.Length {
-		return fmt.Errorf("length %d lies inside the batch at block %d: %w", foot.Length, at, atoll.ErrInvalid)
+		return fmt.Errorf("length %d is inside the batch at block %d: %w", foot.Length, at, atoll.ErrInvalid)
 	}
 	foot.Sum, foot.Epoch, foot.Seq = h.Sum(), h.Epoch(), h.Seq()+uint64(h.Records())
 	return nil
 }
 
 // setSealed makes s sealed in memory and, without waiting for the disk, in the
-// states: after a power cut the footer tells (segment rule S3).
+// states: after a power cut the footer tells (segment rule Z3).
 func (n *Node) setSealed(s *seg, foot *segment.Footer) {
 	x := &index{crcs: foot.CRCs, batches: foot.Batches}
 	n.indexes.put(s.id, whole, x)

@@ -10,6 +10,7 @@
 //	segments/ID.seg   one file for each segment
 //	slots/N           files of zeros or old bytes, ready to become segments
 //	slots/fill-N      being filled
+//	slots/ballast     zeros; space for deletions when others fill the disk (ballast.go)
 //
 // The life of an append: Append verifies the batch in the caller's goroutine
 // and queues it; the commit loop, one for the disk, takes all that is queued,

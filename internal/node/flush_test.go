@@ -170,3 +170,6 @@ func TestSharedFlushBeforeAnswer(t *testing.T) {
 		t.Errorf("the flush was not shared: %d writes without their own", fs.loose.Load())
 	}
 }
+
+// InPlace says that the blocks were there, as these tests pretend with seg.filled.
+func (f *flushFile) InPlace(off, n int64) bool { return true }

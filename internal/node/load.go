@@ -19,7 +19,7 @@ func (n *Node) load(loaded *loadedStates) error {
 	for _, f := range files {
 		id, ok := parseSegmentName(f.Name)
 		if !ok || f.Dir {
-			n.log.Warn("unknown file left alone", "name", segmentsDir+"/"+f.Name)
+			n.log.Warn("unknown file ignored", "name", segmentsDir+"/"+f.Name)
 			continue
 		}
 		there[id] = f.Size
@@ -61,7 +61,7 @@ func (n *Node) loadSegment(st state, there bool) state {
 	n.mu.segs[st.id] = s
 	n.mu.used += st.size.Bytes()
 	if !there {
-		n.log.Error("segment file is missing; it will be repaired from other copies", "seg", st.id)
+		n.log.Error("segment file is missing; it will be repaired from other replicas", "seg", st.id)
 		m.missing, m.damaged = true, true
 		return st
 	}
@@ -77,7 +77,7 @@ func (n *Node) loadSegment(st state, there bool) state {
 		m.tail = tail{next: st.length, sum: foot.Sum, epoch: foot.Epoch, seq: foot.Seq}
 		m.footerBad = err != nil
 		if err != nil {
-			n.log.Warn("footer is damaged; the segment will be read through", "seg", st.id, "err", err)
+			n.log.Warn("footer is damaged; the whole segment will be scanned", "seg", st.id, "err", err)
 		}
 		if size, err := f.Size(); err == nil {
 			if _, worth := s.shrunk(); worth || size > st.size.Bytes() {
@@ -85,6 +85,15 @@ func (n *Node) loadSegment(st state, there bool) state {
 			}
 		}
 		return st
+	}
+	if st.flags&unclean != 0 {
+		// A killed process leaves writes that can be read and are not on stable storage.
+		// The node is about to vouch for all that it reads (S1).
+		if err := f.Sync(); err != nil {
+			n.log.Error("segment not synced; it will be repaired from other replicas", "seg", st.id, "err", err)
+			m.st.flags |= doubtful
+			m.err = fmt.Errorf("sync segment %v: %w (%w)", st.id, atoll.ErrIO, err)
+		}
 	}
 	n.scan(s, f)
 	return m.st

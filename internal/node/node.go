@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/qos"
 	"github.com/atollstore/atoll/internal/segment"
@@ -30,6 +31,8 @@ type Options struct {
 	QueueLen   int   // appends queued at most; 0 = 4096
 	MaxHandles int   // open files kept; 0 = 512
 	IndexBytes int   // memory for the indexes of sealed segments; 0 = 16 MiB
+	// Indexes, if set, takes the place of IndexBytes: a share that the nodes of a process divide.
+	Indexes *budget.Share
 
 	// SharedFlush says that on this file system a sync of one file also makes
 	// durable what direct writes put into written blocks of others, so that one
@@ -65,10 +68,12 @@ type Node struct {
 	handles *handles
 	indexes *indexes
 	slots   *slots
+	ballast *ballast
 	turns   turns
 	queue   queue
 
 	shrinking shrinking
+	reserving chan struct{} // held while space is checked and taken
 
 	stop  chan struct{} // closed by Close and Abort
 	wg    sync.WaitGroup
@@ -113,12 +118,15 @@ func Open(opts Options) (*Node, error) {
 	}
 	n := &Node{
 		opts: opts, fs: opts.FS, lock: lock, log: opts.Log, metrics: opts.Metrics, stop: make(chan struct{}),
-		handles: newHandles(opts.FS, opts.MaxHandles), indexes: newIndexes(opts.IndexBytes), sharedFlush: opts.SharedFlush,
+		handles: newHandles(opts.FS, opts.MaxHandles), indexes: newIndexes(opts.Indexes), sharedFlush: opts.SharedFlush,
 	}
+	n.reserving = make(chan struct{}, 1)
+	n.shrinking.wake = make(chan struct{}, 1)
 	n.queue = queue{max: opts.QueueLen}
 	n.calls.idle = make(chan struct{}, 1)
 	n.mu.segs = make(map[atoll.SegmentID]*seg)
 	if err := n.open(); err != nil {
+		n.indexes.part.Leave()
 		n.handles.closeAll()
 		if n.states != nil {
 			n.states.close(false)
@@ -132,6 +140,7 @@ func Open(opts Options) (*Node, error) {
 	}
 	n.queue.wake, n.turn = n.opts.Committer.join(n)
 	n.wg.Go(n.slots.loop)
+	n.wg.Go(n.shrinkLoop)
 	return n, nil
 }
 
@@ -145,6 +154,9 @@ func (o *Options) setDefaults() {
 	def(&o.QueueLen, 4096)
 	def(&o.MaxHandles, 512)
 	def(&o.IndexBytes, 16<<20)
+	if o.Indexes == nil {
+		o.Indexes = budget.NewCacheShare(budget.SegmentIndexes, int64(o.IndexBytes))
+	}
 	if o.Committer == nil {
 		o.Committer = new(Committer)
 	}
@@ -177,8 +189,15 @@ func (n *Node) open() (err error) {
 	if err := n.load(&loaded); err != nil {
 		return fmt.Errorf("open disk %v: %w", n.id.Disk, err)
 	}
+	if n.ballast, err = openBallast(n); err != nil {
+		return fmt.Errorf("open disk %v: %w", n.id.Disk, err)
+	}
 	n.states, err = newStateLog(n.fs, loaded)
+	if errors.Is(err, atoll.ErrNoSpace) && n.ballast.release(statesBytes(len(loaded.all))+ballastSlack) {
+		n.states, err = newStateLog(n.fs, loaded)
+	}
 	if errors.Is(err, atoll.ErrNoSpace) && dropSlots(n.fs) {
+		n.ballast.size.Store(0)
 		// A full disk must not keep what it holds from being read.
 		n.states, err = newStateLog(n.fs, loaded)
 	}
@@ -238,6 +257,7 @@ func (n *Node) end(why error, clean bool) error {
 	n.wg.Wait()
 	n.countSegments(-1)
 	n.releaseRounds()
+	n.indexes.part.Leave()
 	err := n.handles.closeAll()
 	if clean {
 		n.noteLengths()

@@ -224,7 +224,7 @@ func (n *Node) loadIndex(s *seg, st state, bad bool) (*index, error) {
 		if err == nil {
 			return &index{crcs: foot.CRCs, batches: foot.Batches}, nil
 		}
-		n.log.Warn("footer is damaged; reading the segment through", "seg", s.id, "err", err)
+		n.log.Warn("footer is damaged; scanning the whole segment", "seg", s.id, "err", err)
 	}
 	return n.rebuildIndex(s, h.file, st)
 }
@@ -266,7 +266,7 @@ func (n *Node) rebuildIndex(s *seg, f host.File, st state) (*index, error) {
 	s.mu.Lock()
 	s.mu.footerBad = false
 	s.mu.Unlock()
-	n.log.Info("footer written anew", "seg", s.id)
+	n.log.Info("footer rewritten", "seg", s.id)
 	return x, nil
 }
 
@@ -441,7 +441,7 @@ func (n *Node) Stat(ctx context.Context) (wire.Stat, error) {
 		Cluster: n.id.Cluster, Node: n.id.Node, Disk: n.id.Disk, Incarnation: n.id.Incarnation,
 		Total: sp.total, Free: max(0, sp.free+ready), Segments: all, Open: open,
 		ReadOnly: n.diskErrors.Load() >= maxDiskErrors,
-		Full:     n.full.Load() || !sp.fits(n.slots.usual.Bytes()-ready, atoll.HighWaterPercent),
+		Full:     n.full.Load() || !sp.fits(n.slots.usual.Bytes()-ready, limitFor(0)),
 		Errors:   n.diskErrors.Load() + n.readErrors.Load(), AppendP99: n.recent.p99(),
 	}, nil
 }

@@ -428,6 +428,9 @@ func TestReserve(t *testing.T) {
 	wantErr(t, n.Create(bg(), testSeg(3), 1, 4), atoll.ErrNoSpace)
 	wantErr(t, n.Create(bg(), testSeg(3), 1, 32|wire.Reserve), atoll.ErrNoSpace)
 	must(t, n.Create(bg(), testSeg(3), 1, 16|wire.Reserve))
+	wantErr(t, n.Create(bg(), testSeg(5), 1, 16|wire.Reserve), atoll.ErrNoSpace)
+	must(t, n.Create(bg(), testSeg(5), 1, 16|wire.Reserve|wire.Reclaim))
+	wantErr(t, n.Create(bg(), testSeg(6), 1, 8|wire.Reserve|wire.Reclaim), atoll.ErrNoSpace)
 	must(t, n.Delete(bg(), testSeg(1), 1))
 	must(t, n.Create(bg(), testSeg(4), 1, 64))
 	must(t, n.Close())
@@ -444,7 +447,7 @@ func TestReserveDropsSlots(t *testing.T) {
 			t.Fatal("no slot was filled")
 		}
 	}
-	must(t, n.Create(bg(), testSeg(1), 1, 74<<20/atoll.BlockSize))
+	must(t, n.Create(bg(), testSeg(1), 1, 58<<20/atoll.BlockSize))
 	if n.slots.ready() != 0 {
 		t.Error("a slot that stood in the way is still there")
 	}

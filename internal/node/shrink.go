@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"sync"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/segment"
@@ -17,6 +18,7 @@ import (
 type shrinking struct {
 	mu    sync.Mutex
 	short []atoll.SegmentID // sealed, perhaps worth cutting
+	wake  chan struct{}     // space is short
 }
 
 func (q *shrinking) add(id atoll.SegmentID) {
@@ -33,8 +35,12 @@ func (q *shrinking) take() []atoll.SegmentID {
 	return ids
 }
 
+// slack is how many blocks are never worth cutting off.
+const slack = 8
+
 // shrunk returns the size that a sealed segment needs, and whether cutting it to
-// that is worth a write of the file system's journal: it gives back a quarter.
+// that is worth a write of the file system's journal: it gives back a quarter, or
+// the file could never be a slot.
 func (s *seg) shrunk() (size atoll.BlockNo, worth bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -44,7 +50,22 @@ func (s *seg) shrunk() (size atoll.BlockNo, worth bool) {
 	}
 	// As many batches as there can be, so that a footer made anew has room.
 	size = m.st.length + segment.FooterBlocks(int(m.st.length), int(m.st.length))
-	return size, size < m.st.size-m.st.size/4
+	return size, size < m.st.size-m.st.size/4 || size+slack < m.st.size && !slotSize(m.st.size)
+}
+
+// shrinkLoop cuts segments every now and then, and at once when space is short.
+func (n *Node) shrinkLoop() {
+	tick := time.NewTicker(trimPause)
+	defer tick.Stop()
+	for {
+		select {
+		case <-n.stop:
+			return
+		case <-tick.C:
+		case <-n.shrinking.wake:
+		}
+		n.shrinkAll()
+	}
 }
 
 // shrinkAll cuts the segments that were sealed short since it was last called.
@@ -54,7 +75,7 @@ func (n *Node) shrinkAll() {
 			return
 		}
 		if err := n.shrink(id); err != nil {
-			n.log.Warn("short segment keeps its room", "seg", id, "err", err)
+			n.log.Warn("unused space of a short segment not freed", "seg", id, "err", err)
 		}
 	}
 }
@@ -70,6 +91,24 @@ func (n *Node) shrink(id atoll.SegmentID) error {
 	if err != nil {
 		return nil // deleted meanwhile
 	}
+	return n.cut(s)
+}
+
+// shrinkIfTight cuts a segment that was just sealed without delay when the disk is
+// filling up. The caller has its turn. After an error the background tries again.
+func (n *Node) shrinkIfTight(s *seg) {
+	if n.roomFor(0, slotLimit()) == nil {
+		return
+	}
+	_ = n.cut(s)
+	select {
+	case n.shrinking.wake <- struct{}{}: // for those sealed before
+	default:
+	}
+}
+
+// cut makes a sealed segment and its file as small as is worth it. The caller has its turn.
+func (n *Node) cut(s *seg) error {
 	if size, worth := s.shrunk(); worth {
 		if err := n.setSize(s, size); err != nil {
 			return err
@@ -81,21 +120,24 @@ func (n *Node) shrink(id atoll.SegmentID) error {
 	s.mu.Lock()
 	size := s.mu.st.size
 	s.mu.Unlock()
-	return n.cutFile(id, size)
+	return n.cutFile(s.id, size)
 }
 
 // setSize makes a sealed segment smaller, durably.
 func (n *Node) setSize(s *seg, size atoll.BlockNo) error {
 	s.mu.Lock()
-	old := s.mu.st.size
+	old := s.mu.st
 	s.mu.st.size = size
 	s.mu.st.flags &^= prewritten
 	st := s.mu.st
 	s.mu.Unlock()
 	if err := n.putState(st); err != nil {
+		s.mu.Lock()
+		s.mu.st = old // the file is not cut before the state is durable
+		s.mu.Unlock()
 		return err
 	}
-	n.unreserve(old - size)
+	n.unreserve(old.size - size)
 	n.full.Store(false)
 	return nil
 }

@@ -61,14 +61,7 @@ type slot struct {
 }
 
 // slotSize reports whether files of a size become slots.
-func slotSize(n atoll.BlockNo) bool {
-	for i := range atoll.SegmentSizes {
-		if n == atoll.SegmentSize(i) {
-			return true
-		}
-	}
-	return false
-}
+func slotSize(n atoll.BlockNo) bool { return atoll.IsSegmentSize(n) }
 
 // openSlots lists the slots; what was not filled to the end is removed.
 func openSlots(n *Node) (*slots, error) {
@@ -279,9 +272,11 @@ func (s *slots) loop() {
 		case <-s.wake:
 		case <-timer.C:
 		case <-tick.C:
-			s.n.shrinkAll()
 			s.n.lookForRoom()
 			s.trim()
+			if err := s.n.ballast.grow(); err != nil {
+				s.n.log.Debug("ballast not grown", "err", err)
+			}
 			continue
 		}
 		for s.ready() < s.n.opts.Spare && s.n.stopped() == nil {
@@ -303,7 +298,7 @@ func (s *slots) fill() error {
 		return err
 	}
 	size := s.usual.Bytes()
-	if err := n.reserveBytes(size, fillBelow); err != nil {
+	if err := n.reserveBytes(size, slotLimit()); err != nil {
 		return err
 	}
 	path := s.name()

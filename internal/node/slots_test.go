@@ -127,6 +127,9 @@ func TestSlotSizes(t *testing.T) {
 // TestFillBelow: no slots are made in advance on a disk that is nearly full.
 func TestFillBelow(t *testing.T) {
 	n := openNode(t, memDisk(t, 1), func(o *Options) { o.NoPrewrite, o.Spare, o.Limit = false, 1, 100<<20 })
+	for n.slots.ready() == 0 { // one that is being filled cannot give way
+		time.Sleep(time.Millisecond)
+	}
 	must(t, n.Create(bg(), testSeg(1), 1, 74<<20/atoll.BlockSize))
 	for n.slots.drop() {
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/wire"
 )
 
 // space is what the node may use of its disk.
@@ -12,10 +13,31 @@ type space struct {
 	total, free int64 // bytes; free counts what open segments may still take as used
 }
 
-// fits reports whether taking n more bytes stays below a mark in percent.
-func (s space) fits(n, percent int64) bool {
-	return s.total-s.free+n <= s.total/100*percent
+// limit is how far a class of writes may fill a disk.
+type limit struct {
+	name string
+	keep func(total int64) int64 // bytes that stay free
 }
+
+// limitFor returns the limit of a segment that is created with the given bits of
+// wire.Reserve and wire.Reclaim.
+func limitFor(class atoll.BlockNo) limit {
+	switch {
+	case class&wire.Reclaim != 0:
+		return limit{"the last reserve", func(total int64) int64 { return atoll.ReservesFor(total).Reclaim }}
+	case class&wire.Reserve != 0:
+		return limit{"the reserve for admitted writes", func(total int64) int64 { return atoll.ReservesFor(total).Admitted }}
+	}
+	return limit{"the high-water mark", func(total int64) int64 { return atoll.ReservesFor(total).Users }}
+}
+
+// slotLimit is the limit for slots that are made in advance.
+func slotLimit() limit {
+	return limit{"the limit for slots", func(total int64) int64 { return total / 100 * (100 - fillBelow) }}
+}
+
+// fits reports whether taking n more bytes stays within a limit.
+func (s space) fits(n int64, l limit) bool { return s.free-n >= l.keep(s.total) }
 
 // space returns the capacity and what is left of it: of the limit given in the
 // options, or of the disk, whichever has less left.
@@ -27,6 +49,7 @@ func (n *Node) space() (space, error) {
 	n.mu.Lock()
 	used := n.mu.used
 	n.mu.Unlock()
+	free = n.ballast.lend(n.capacity(total), free)
 	if l := n.opts.Limit; l > 0 {
 		// The part of the limit that the disk cannot give counts as used.
 		return space{total: l, free: min(l-used, free)}, nil
@@ -34,16 +57,20 @@ func (n *Node) space() (space, error) {
 	return space{total: total, free: free}, nil
 }
 
-// reserve takes room for a segment of that many blocks: a slot, whose path it
-// returns, or bytes. ErrNoSpace above the high-water mark, or above that of the
-// reserve if deep. Free slots do not count as used for that, and do not make
-// room beyond it: what is freed above the high-water mark stays free.
-func (n *Node) reserve(blocks atoll.BlockNo, deep bool) (slot string, err error) {
-	percent := int64(atoll.HighWaterPercent)
-	if deep {
-		percent = atoll.ReservePercent
+// capacity returns the node's size on a disk of the given size.
+func (n *Node) capacity(disk int64) int64 {
+	if n.opts.Limit > 0 {
+		return n.opts.Limit
 	}
-	if err := n.roomFor(blocks.Bytes()-n.slots.bytes(), percent); err != nil {
+	return disk
+}
+
+// reserve takes space for a segment of that many blocks: a slot, whose path it
+// returns, or bytes. ErrNoSpace beyond the limit of its class. Free slots do not count
+// as used for that, and make no space beyond it: what is freed there stays free.
+func (n *Node) reserve(blocks, class atoll.BlockNo) (slot string, err error) {
+	l := limitFor(class)
+	if err := n.roomFor(blocks.Bytes()-n.slots.bytes(), l); err != nil {
 		return "", err
 	}
 	if slotSize(blocks) {
@@ -52,7 +79,10 @@ func (n *Node) reserve(blocks atoll.BlockNo, deep bool) (slot string, err error)
 		}
 	}
 	for {
-		err := n.reserveBytes(blocks.Bytes(), percent)
+		err := n.reserveBytes(blocks.Bytes(), l)
+		if err == nil {
+			n.ballast.cover(blocks.Bytes())
+		}
 		if !errors.Is(err, atoll.ErrNoSpace) || !n.slots.drop() {
 			return "", err
 		}
@@ -60,24 +90,24 @@ func (n *Node) reserve(blocks atoll.BlockNo, deep bool) (slot string, err error)
 }
 
 // roomFor is ErrNoSpace when the disk is too full for size more bytes.
-func (n *Node) roomFor(size, percent int64) error {
+func (n *Node) roomFor(size int64, l limit) error {
 	sp, err := n.space()
 	if err != nil {
 		return err
 	}
-	if !sp.fits(size, percent) {
-		what := "high-water mark"
-		if percent != atoll.HighWaterPercent {
-			what = "mark of the reserve"
-		}
-		return fmt.Errorf("disk of node %v: %d MiB more than the %d of %d in use would pass the %s of %d %%: %w",
-			n.id.Node, size>>20, (sp.total-sp.free)>>20, sp.total>>20, what, percent, atoll.ErrNoSpace)
+	if !sp.fits(size, l) {
+		return fmt.Errorf("disk of node %v: %d MiB more than the %d of %d in use would pass %s: %w",
+			n.id.Node, size>>20, (sp.total-sp.free)>>20, sp.total>>20, l.name, atoll.ErrNoSpace)
 	}
 	return nil
 }
 
-func (n *Node) reserveBytes(size, percent int64) error {
-	if err := n.roomFor(size, percent); err != nil {
+// reserveBytes counts size bytes as used. Callers take turns, so that many at once
+// cannot pass the limit together.
+func (n *Node) reserveBytes(size int64, l limit) error {
+	n.reserving <- struct{}{}
+	defer func() { <-n.reserving }()
+	if err := n.roomFor(size, l); err != nil {
 		return err
 	}
 	n.mu.Lock()
@@ -97,7 +127,7 @@ func (n *Node) unreserveBytes(size int64) {
 // lookForRoom lets a node that met a full disk try again once the disk says that
 // it has room: others may have freed it.
 func (n *Node) lookForRoom() {
-	if n.full.Load() && n.roomFor(n.slots.usual.Bytes(), atoll.HighWaterPercent) == nil {
+	if n.full.Load() && n.roomFor(n.slots.usual.Bytes(), limitFor(wire.Reserve)) == nil {
 		n.full.Store(false)
 	}
 }

@@ -226,6 +226,16 @@ func newStateLog(fs host.FS, loaded loadedStates) (*stateLog, error) {
 	return l, nil
 }
 
+// statesBytes returns at most how long a new states file with n entries is.
+func statesBytes(n int) int64 { return int64(2*(n/statesPer+1)+statesTail) * atoll.BlockSize }
+
+// bytes returns at most how much space the next rewrite of the file takes.
+func (l *stateLog) bytes() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return statesBytes(len(l.mu.all))
+}
+
 // get returns the state of id and whether there is one.
 func (l *stateLog) get(id atoll.SegmentID) (state, bool) {
 	l.mu.Lock()
@@ -321,7 +331,7 @@ func (l *stateLog) compact() error {
 	slices.SortFunc(list, func(a, b state) int { return compareIDs(a.id, b.id) })
 	gen, next, synced, limit, file := l.gen, l.next, l.synced, l.limit, l.file
 	if err := l.replace(list); err != nil {
-		err = fmt.Errorf("write states anew: %w", err)
+		err = fmt.Errorf("rewrite states: %w", err)
 		if l.file != file { // half replaced
 			l.err = err
 			return err

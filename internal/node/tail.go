@@ -51,7 +51,7 @@ func (t *tail) judge(l limits, id atoll.SegmentID, request atoll.Epoch, h segmen
 	case h.Epoch() < t.epoch || h.Epoch() > request:
 		return refused, fmt.Errorf("append to segment %v at block %d: batch of epoch %v after %v under %v: %w", id, h.Offset(), h.Epoch(), t.epoch, request, atoll.ErrInvalid)
 	case h.Next()+segment.FooterBlocks(t.batches+1, int(h.Next())) > l.size:
-		return refused, fmt.Errorf("append to segment %v: %d blocks do not leave room for the footer within %d: %w", id, h.Next(), l.size, atoll.ErrTooLarge)
+		return refused, fmt.Errorf("append to segment %v: %d blocks leave no space for the footer within %d: %w", id, h.Next(), l.size, atoll.ErrTooLarge)
 	}
 	return accepted, nil
 }

@@ -107,7 +107,7 @@ func (m *Member) Trusting(casPEM []byte) (*Member, error) {
 	fresh.others = nil
 	for _, c := range cas {
 		if cluster, is := clusterOf(c); !is || cluster != m.cluster {
-			return nil, fmt.Errorf("trust authority %q: it is not of cluster %v: %w", c.Subject.CommonName, m.cluster, atoll.ErrIdentity)
+			return nil, fmt.Errorf("trust CA %q: it does not belong to cluster %v: %w", c.Subject.CommonName, m.cluster, atoll.ErrIdentity)
 		}
 		if !fresh.trusts(c) {
 			fresh.others = append(fresh.others, c)

@@ -30,11 +30,11 @@
 //
 // # Invariants
 //
-//	R1  No call allocates by a length that the stream claims beyond the limits.
-//	R2  A stream that ends too soon is an error, never a shorter diff.
-//	R3  A Writer's output does not depend on how the caller cut the data, as
+//	X1  No call allocates by a length that the stream claims beyond the limits.
+//	X2  A stream that ends too soon is an error, never a shorter diff.
+//	X3  A Writer's output does not depend on how the caller cut the data, as
 //	    long as the cuts lie between pages.
-//	R4  Every error wraps a kind of package atoll; Errno gives the number that
+//	X4  Every error wraps a kind of package atoll; Errno gives the number that
 //	    rbd would exit with.
 //
 // Nothing here starts goroutines. A Reader or Writer serves one goroutine.

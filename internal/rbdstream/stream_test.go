@@ -292,7 +292,7 @@ func pages(rng *rand.Rand, n int) []byte {
 	return p
 }
 
-// The same contents give the same bytes however they are cut (R3), pages of
+// The same contents give the same bytes however they are cut (X3), pages of
 // zeros are told as zeros, records are bounded, and reading gives it all back.
 func TestCanonical(t *testing.T) {
 	for seed := range uint64(rounds(30)) {

@@ -11,23 +11,23 @@ import (
 
 // How a segment is read after a crash, when nothing but the bytes is known:
 //
-//	S1  Batches are walked from block 0, or from the end of what is known. A
+//	Z1  Batches are walked from block 0, or from the end of what is known. A
 //	    batch counts when its header is valid, names this segment and the block
 //	    where it lies, repeats the checksum of the batch before it, has an epoch
 //	    not below it, and every payload block matches its checksum.
-//	S2  The first place where no such batch lies is the segment's end. What was
+//	Z2  The first place where no such batch lies is the segment's end. What was
 //	    acknowledged by this copy lies before it.
-//	S3  A valid footer of this segment at the end says that it was sealed there.
-//	S4  Otherwise the rest of the file is searched for a batch header of this
+//	Z3  A valid footer of this segment at the end says that it was sealed there.
+//	Z4  Otherwise the rest of the file is searched for a batch header of this
 //	    segment at its own place. None: the tail simply ends (Whole).
-//	S5  One whose Acked is above the end: data that every copy had on stable
+//	Z5  One whose Acked is above the end: data that every copy had on stable
 //	    storage are damaged here (Damaged). Nothing may be concluded from this
 //	    copy's length; nothing is cut off or overwritten but by bytes from
 //	    another copy.
-//	S6  One without that proof: writes that were never acknowledged reached the
+//	Z6  One without that proof: writes that were never acknowledged reached the
 //	    disk out of order, as a power cut leaves it, or this is damage that
 //	    cannot be told from it (Torn).
-//	S7  A block that cannot be read counts as damage (Damaged).
+//	Z7  A block that cannot be read counts as damage (Damaged).
 
 // Ending says how a segment ends.
 type Ending uint8
@@ -47,7 +47,7 @@ type Scanned struct {
 	Footer // of the batches that count, as if sealed there
 	Ending Ending
 	Sealed bool          // a valid footer lies at the end
-	Later  atoll.BlockNo // of a later header found by S4, 0 if none
+	Later  atoll.BlockNo // of a later header found by Z4, 0 if none
 	Acked  atoll.BlockNo // highest Acked seen, also in later headers
 	Err    error         // why the batch at the end does not count, or the read error
 }
@@ -55,7 +55,7 @@ type Scanned struct {
 // scanWindow is how many blocks are read at once.
 const scanWindow = 256
 
-// Scan walks a segment by the rules S1 to S7. r has the file's bytes, size the
+// Scan walks a segment by the rules Z1 to Z7. r has the file's bytes, size the
 // number of blocks that the segment may have. It allocates the lists it
 // returns and borrows one buffer of 1 MiB.
 func Scan(r io.ReaderAt, id atoll.SegmentID, size atoll.BlockNo) Scanned {
@@ -125,7 +125,7 @@ func (s *scanner) fill(b atoll.BlockNo) {
 	s.ioErr = fmt.Errorf("read block %d of segment %v: %w", b, s.id, err)
 }
 
-// step takes the batch at the end if it counts (S1), with its payload or by its
+// step takes the batch at the end if it counts (Z1), with its payload or by its
 // header alone.
 func (s *scanner) step(payload bool) bool {
 	f := &s.out.Footer
@@ -177,7 +177,7 @@ func (s *scanner) follows(h Header) error {
 	return nil
 }
 
-// sealedHere looks for the footer at the end (S3).
+// sealedHere looks for the footer at the end (Z3).
 func (s *scanner) sealedHere() bool {
 	p := s.block(s.out.Length)
 	if p == nil {
@@ -187,7 +187,7 @@ func (s *scanner) sealedHere() bool {
 	return err == nil && f.Segment == s.id && f.Length == s.out.Length && f.Sum == s.out.Sum
 }
 
-// search looks for later headers (S4 to S7).
+// search looks for later headers (Z4 to Z7).
 func (s *scanner) search() {
 	out := &s.out
 	for b := out.Length + 1; b < s.size; b++ {

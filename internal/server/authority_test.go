@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/pki"
 )
 
@@ -34,7 +34,7 @@ func TestReplaceAuthority(t *testing.T) {
 	servers := []*Server{first, second}
 	replace := func() (old *pki.Member) {
 		t.Helper()
-		old = second.home.identity.Member()
+		old = second.home.Identity.Member()
 		r, err := client(t, second).Members.ReplaceAuthority(t.Context(), message(&atollv1.ReplaceAuthorityRequest{Leaked: true}))
 		if err != nil || len(r.Msg.Authorities) != 2 {
 			t.Fatalf("replace: %v, %v", r, err)
@@ -45,7 +45,7 @@ func TestReplaceAuthority(t *testing.T) {
 			verify(t, dev, 3)
 			a := first.cat.State().Authorities
 			if a.Signing.Hash == now && len(a.All()) == 1 && !slices.ContainsFunc(servers, func(s *Server) bool {
-				m := s.home.identity.Member()
+				m := s.home.Identity.Member()
 				return m.CAHash() != now || string(m.CAPEM()) != a.Signing.Cert
 			}) {
 				return old
@@ -60,13 +60,13 @@ func TestReplaceAuthority(t *testing.T) {
 		t.Helper()
 		for _, s := range servers {
 			eventually(t, "the old certificate is refused", func() bool {
-				fresh, err := m.Trusting(s.home.identity.Member().CAPEM())
+				fresh, err := m.Trusting(s.home.Identity.Member().CAPEM())
 				if err != nil {
 					t.Fatal(err)
 				}
 				conf := pki.NewIdentity(fresh, nil).ClientTLS("")
-				conf.NextProtos = []string{protoWire}
-				return !greeted(t, s.members.addr(), conf)
+				conf.NextProtos = []string{listen.ProtoWire}
+				return !greeted(t, s.members.Addr(), conf)
 			})
 		}
 	}
@@ -77,7 +77,7 @@ func TestReplaceAuthority(t *testing.T) {
 	servers = append(servers, third)
 	refused(replace())
 	for _, s := range []*Server{first, second} {
-		if ca := s.home.authority(); ca == nil || ca.Hash() != first.cat.State().Authorities.Signing.Hash || s.home.next.Load() != nil {
+		if ca := s.home.Authority(); ca == nil || ca.Hash() != first.cat.State().Authorities.Signing.Hash || s.home.Next.Load() != nil {
 			t.Errorf("server %s keeps another authority", s.cfg.Listen)
 		}
 	}
@@ -90,8 +90,8 @@ func TestReplaceAuthority(t *testing.T) {
 		t.Fatalf("start again: %v", err)
 	}
 	mustStop(t, third)
-	text, err := os.ReadFile(first.home.path(credentialFile))
-	if err != nil || !strings.HasPrefix(string(text), "atoll1:"+first.home.identity.Member().CAHash()+":") {
+	text, err := os.ReadFile(first.home.Path(member.CredentialFile))
+	if err != nil || !strings.HasPrefix(string(text), "atoll1:"+first.home.Identity.Member().CAHash()+":") {
 		t.Errorf("credential: %v", err)
 	}
 	c := dialAPI(t, "https://"+first.APIAddr(), strings.TrimSpace(string(text)))
@@ -119,7 +119,7 @@ func TestAuthorityWaits(t *testing.T) {
 		}
 		return r.Msg.Authorities
 	}
-	old := first.home.identity.Member().CAHash()
+	old := first.home.Identity.Member().CAHash()
 	eventually(t, "both are listed", func() bool { return len(first.cat.State().Certificates) >= 2 })
 	next := replace(time.Hour)[1].Hash
 	ready := func() bool {
@@ -127,14 +127,14 @@ func TestAuthorityWaits(t *testing.T) {
 		return len(waits) == 0
 	}
 	eventually(t, "all are ready", ready)
-	if ca := first.home.identity.Member().CAHash(); ca != old {
+	if ca := first.home.Identity.Member().CAHash(); ca != old {
 		t.Error("the new one issues before its time")
 	}
 	cert, err := client(t, first).Users.CertifyUser(t.Context(), message(&atollv1.CertifyUserRequest{Name: "alice"}))
 	if err != nil || strings.Count(cert.Msg.Ca, "BEGIN") != 2 {
 		t.Fatalf("user's authorities: %v, %v", cert, err)
 	}
-	conn, err := api.NewClient("https://"+first.cfg.Listen, api.Credential{}, second.home.identity.ClientTLS(""))
+	conn, err := api.NewClient("https://"+first.cfg.Listen, api.Credential{}, second.home.Identity.ClientTLS(""))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,9 +147,9 @@ func TestAuthorityWaits(t *testing.T) {
 	if again := replace(0)[1].Hash; again != next {
 		t.Error("another authority is made while one is on its way")
 	}
-	eventually(t, "the new one issues", func() bool { return first.home.identity.Member().CAHash() == next })
+	eventually(t, "the new one issues", func() bool { return first.home.Identity.Member().CAHash() == next })
 	a := first.cat.State().Authorities
-	if _, waits := a.Step(first.cat.State(), time.Now()); a.Former.Hash != old || !slices.Contains(waits, second.home.rec.Member) {
+	if _, waits := a.Step(first.cat.State(), time.Now()); a.Former.Hash != old || !slices.Contains(waits, second.home.ID()) {
 		t.Errorf("%+v waits for %v", a, waits)
 	}
 	again, err := Start(t.Context(), second.cfg, Options{Log: testLog(t), Version: "test"})
@@ -158,48 +158,7 @@ func TestAuthorityWaits(t *testing.T) {
 	}
 	defer mustStop(t, again)
 	eventually(t, "the old one is forgotten", func() bool { return len(first.cat.State().Authorities.All()) == 1 })
-	if again.home.identity.Member().CAHash() != next {
+	if again.home.Identity.Member().CAHash() != next {
 		t.Error("the server that was away shows a certificate of the old one")
-	}
-}
-
-// The doctor says when it is time for another authority, whom its arrival waits for, and
-// which users have to get new certificates.
-func TestJudgeAuthorities(t *testing.T) {
-	t.Parallel()
-	now := time.Now()
-	ca, err := pki.NewCA(atoll.UUID{1}, now)
-	if err != nil {
-		t.Fatal(err)
-	}
-	st := &catalog.State{Certificates: map[string]catalog.Certificate{
-		"user/alice": {User: "alice", Issued: now.Add(-time.Hour), Expires: now.Add(time.Hour)},
-		"user/bob":   {User: "bob", Issued: now.Add(time.Second), Expires: now.Add(time.Hour)},
-	}}
-	years := func(n int) *timestamppb.Timestamp { return timestamppb.New(now.AddDate(n, 0, 0)) }
-	next := &atollv1.Authority{State: "next", Certificate: string(ca.CertPEM()), From: timestamppb.New(now), Expires: years(10), Waits: []string{"host3"}}
-	for want, c := range map[string]struct {
-		all []*atollv1.Authority
-		at  time.Time
-	}{
-		"":                               {[]*atollv1.Authority{{Expires: years(5)}}, now},
-		"replace-authority":              {[]*atollv1.Authority{{Expires: years(5)}}, now.AddDate(4, 1, 0)},
-		"user certificate":               {[]*atollv1.Authority{{Expires: years(1)}, next}, now},
-		"revoke SERVER,user certificate": {[]*atollv1.Authority{{Expires: years(1)}, next}, now.Add(time.Hour)},
-	} {
-		got := judgeAuthorities(st, c.all, c.at)
-		fixes := strings.Split(want, ",")
-		if want == "" {
-			fixes = nil
-		}
-		if len(got) != len(fixes) {
-			t.Errorf("%q: got %v", want, got)
-			continue
-		}
-		for i, f := range got {
-			if !strings.Contains(f.Fix, fixes[i]) || strings.Contains(f.What, "bob") {
-				t.Errorf("%q: got %v", want, f)
-			}
-		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/medium"
 )
 
@@ -27,7 +27,7 @@ func TestRestoreStaleBackup(t *testing.T) {
 		flags = append(flags, "--disk", filepath.Join(disks, d))
 	}
 	nodes := start(t, testConfig(t, testDir(t), append(flags, "--roles", "node,gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0))...), Options{})
-	ctx, b := t.Context(), &backend{s: nodes}
+	ctx, b := t.Context(), nodes.control
 	for _, name := range []string{"old", "grown", "idle"} {
 		create(t, nodes, name, "writethrough")
 	}
@@ -40,7 +40,7 @@ func TestRestoreStaleBackup(t *testing.T) {
 	write("old", 2)
 	write("grown", 2)
 	var file bytes.Buffer
-	if err := (&backend{s: nodes}).BackupCluster(ctx, &file); err != nil { // through the controller
+	if err := nodes.control.BackupCluster(ctx, &file); err != nil { // through the controller
 		t.Fatal(err)
 	}
 
@@ -97,7 +97,7 @@ func TestRestoreStaleBackup(t *testing.T) {
 	nodes.volumes.Release(dev)
 	for name, n := range map[string]int{"old": 20, "grown": 30, "new": 10} {
 		eventually(t, name+" opens", func() bool {
-			dev, _, err := second.volumes.Open(ctx, name)
+			dev, _, err := openExport(ctx, second, name)
 			if err != nil {
 				t.Log(err)
 				return false
@@ -107,19 +107,19 @@ func TestRestoreStaleBackup(t *testing.T) {
 			second.volumes.Release(dev)
 			return true
 		})
-		r, err := (&backend{s: second}).CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
+		r, err := second.control.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
 		if err != nil || len(r.Problems) > 0 {
 			t.Errorf("%s: %v %v", name, r, err)
 		}
 	}
-	vol, err := (&backend{s: second}).Volume(ctx, "grown", true)
+	vol, err := second.control.Volume(ctx, "grown", true)
 	if err != nil || vol.SizeBytes != 128<<20 {
 		t.Errorf("grown: %v %v", vol, err)
 	}
-	if r, err := (&backend{s: second}).ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "old"}); err != nil || len(r.Versions) != 1 {
+	if r, err := second.control.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "old"}); err != nil || len(r.Versions) != 1 {
 		t.Errorf("versions of old: %v %v", r, err)
 	}
-	if _, err := (&backend{s: second}).Volume(ctx, "idle", true); err != nil {
+	if _, err := second.control.Volume(ctx, "idle", true); err != nil {
 		t.Errorf("one that nobody wrote to: %v", err)
 	}
 	mustStop(t, nodes)
@@ -130,9 +130,9 @@ func TestRestoreStaleBackup(t *testing.T) {
 func TestRestoreExternalEtcd(t *testing.T) {
 	t.Parallel()
 	ctx, socket := t.Context(), testDir(t)+"/etcd.sock"
-	etcd := func() *catalog.EtcdServer {
+	etcd := func() *kv.EtcdServer {
 		t.Helper()
-		e, err := catalog.StartEtcd(ctx, catalog.EtcdOptions{Dir: testDir(t) + "/etcd", Name: "one", ClientSocket: socket, Log: testLog(t)})
+		e, err := kv.StartEtcd(ctx, kv.EtcdOptions{Dir: testDir(t) + "/etcd", Name: "one", ClientSocket: socket, Log: testLog(t)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -150,7 +150,7 @@ func TestRestoreExternalEtcd(t *testing.T) {
 	create(t, s, "old", "writethrough")
 	write("old", 2)
 	var file bytes.Buffer
-	if err := (&backend{s: s}).BackupCluster(ctx, &file); err != nil {
+	if err := s.control.BackupCluster(ctx, &file); err != nil {
 		t.Fatal(err)
 	}
 	write("old", 20)
@@ -167,12 +167,12 @@ func TestRestoreExternalEtcd(t *testing.T) {
 		t.Fatalf("start on an empty catalog: %v", err)
 	}
 	copied := bytes.NewReader(file.Bytes())
-	text, err := Refill(ctx, cfg.Etcd, o.Log, copied)
+	text, err := Refill(ctx, cfg, o.Log, copied)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Log(text)
-	if _, err := Refill(ctx, cfg.Etcd, o.Log, &file); !errors.Is(err, atoll.ErrExist) {
+	if _, err := Refill(ctx, cfg, o.Log, &file); !errors.Is(err, atoll.ErrExist) {
 		t.Errorf("filled twice: %v", err)
 	}
 	s = start(t, cfg, Options{})

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"bytes"
 	"crypto/tls"
 	"errors"
 	"io"
@@ -12,7 +11,9 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/listen"
 )
 
 // A server whose certificates were revoked is out: its connections end, nobody greets
@@ -31,11 +32,11 @@ func TestRevokeServer(t *testing.T) {
 		return err
 	}
 	eventually(t, "the first is listed", func() bool {
-		_, is := first.cat.State().Certificates["server/"+first.home.rec.Member]
+		_, is := first.cat.State().Certificates["server/"+first.home.ID()]
 		return is
 	})
 	for _, s := range []*Server{first, node} {
-		if err := revoke(s.home.rec.Member); !errors.Is(err, atoll.ErrBusy) {
+		if err := revoke(s.home.ID()); !errors.Is(err, atoll.ErrBusy) {
 			t.Errorf("revoke %v: %v", s.cfg.Roles, err)
 		}
 	}
@@ -43,17 +44,18 @@ func TestRevokeServer(t *testing.T) {
 		t.Errorf("revoke nobody: %v", err)
 	}
 	stolen := func(proto string) *tls.Config {
-		conf := gate.home.identity.ClientTLS("")
+		conf := gate.home.Identity.ClientTLS("")
 		conf.NextProtos = []string{proto}
 		return conf
 	}
-	open, err := tls.Dial("tcp", first.members.addr(), stolen(protoWire))
+	open, err := tls.Dial("tcp", first.members.Addr(), stolen(listen.ProtoWire))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer open.Close()
-	secret := *first.keys.secret.Load()
-	if err := revoke(gate.home.rec.Member); err != nil {
+	end := time.Now()
+	key := first.logins.Keys.Issue(catalog.Medium{}, end)
+	if err := revoke(gate.home.ID()); err != nil {
 		t.Fatal(err)
 	}
 	_ = open.SetReadDeadline(time.Now().Add(patience))
@@ -62,12 +64,12 @@ func TestRevokeServer(t *testing.T) {
 	}
 	refused := func(s *Server) {
 		t.Helper()
-		for _, proto := range []string{protoWire, protoEtcd} {
-			if greeted(t, s.members.addr(), stolen(proto)) {
+		for _, proto := range []string{listen.ProtoWire, listen.ProtoEtcd} {
+			if greeted(t, s.members.Addr(), stolen(proto)) {
 				t.Errorf("it is let in (%s)", proto)
 			}
 		}
-		if greeted(t, portAfter(s.cfg.Listen, 2), stolen("")) {
+		if greeted(t, listen.PortAfter(s.cfg.Listen, 2), stolen("")) {
 			t.Error("it is let in among the members of etcd")
 		}
 		c, err := api.NewClient("https://"+s.cfg.Listen, api.Credential{}, stolen("h2"))
@@ -82,14 +84,14 @@ func TestRevokeServer(t *testing.T) {
 	refused(first)
 	eventually(t, "its session ends", func() bool {
 		for _, p := range first.cat.State().Processes {
-			if p.Member == gate.home.rec.Member {
+			if p.Member == gate.home.ID() {
 				return false
 			}
 		}
 		return true
 	})
-	eventually(t, "the secret of keys is another", func() bool { return !bytes.Equal(*first.keys.secret.Load(), secret) })
-	if greeted(t, node.members.addr(), stolen(protoWire)) {
+	eventually(t, "the secret of keys is another", func() bool { return first.logins.Keys.Issue(catalog.Medium{}, end) != key })
+	if greeted(t, node.members.Addr(), stolen(listen.ProtoWire)) {
 		t.Error("another server lets it in")
 	}
 	_ = gate.Stop() // it cannot say goodbye

@@ -7,6 +7,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/mediaset"
 )
 
 // What is in the trash, and what was deleted but is needed by a clone, is checked
@@ -14,7 +15,7 @@ import (
 func TestCheckGone(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
-	b, c, ctx := &backend{s: s}, client(t, s), t.Context()
+	b, c, ctx := s.control, client(t, s), t.Context()
 	for _, name := range []string{"parent", "trashed"} {
 		create(t, s, name, "")
 		dev := open(t, s, name)
@@ -57,7 +58,7 @@ func TestCheckGone(t *testing.T) {
 		s.volumes.Release(dev)
 		// Whoever takes care of deleted volumes may just have one open.
 		eventually(t, "no deleted volume is open", func() bool {
-			return !slices.ContainsFunc(s.volumes.list(), func(o *openVolume) bool { return strings.Contains(o.name, "(") })
+			return !slices.ContainsFunc(s.volumes.Handles(), func(o *mediaset.Handle) bool { return strings.Contains(o.Name, "(") })
 		})
 	}
 }

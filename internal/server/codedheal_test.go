@@ -13,8 +13,8 @@ func TestLostShardsAreRebuilt(t *testing.T) {
 	t.Parallel()
 	s := healing(t)
 	defer mustStop(t, s)
-	b := &backend{s: s}
-	eventually(t, "nodes up", func() bool { return b.activeNodes() == 5 })
+	b := s.control
+	eventually(t, "nodes up", func() bool { return b.ActiveNodes() == 5 })
 	const size = 24
 	if _, err := b.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "cold", SizeBytes: size << 20, Redundancy: "ec=2+1"}); err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func TestLostShardsAreRebuilt(t *testing.T) {
 // shardNodes lists the members of copysets that hold coded segments of cold.
 func shardNodes(t *testing.T, s *Server) (ids []atoll.NodeID) {
 	t.Helper()
-	rec, err := s.volumes.findAny(t.Context(), "cold")
+	rec, err := s.volumes.FindAny(t.Context(), "cold")
 	if err != nil {
 		t.Fatal(err)
 	}

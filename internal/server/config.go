@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -16,6 +17,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/member"
 )
 
 // Config is what a server can be told. Each field has a flag (--disk-limit), an
@@ -56,6 +59,19 @@ type Config struct {
 	Origins    []string      // of pages that may make the calls of MiMei
 	LogLevel   string
 	LogFormat  string
+
+	// MaxConnections limits the clients of NBD, of Redis, and of the API with the gateways on its port.
+	MaxConnections int
+
+	// PrivateMetrics shows the metrics that name media to administrators only.
+	PrivateMetrics bool
+
+	// How to reach the external etcd, and whether controllers compact and defragment it.
+	EtcdCA, EtcdCert, EtcdKey string
+	EtcdUser, EtcdPassword    string
+	EtcdPasswordFile          string
+	EtcdQuota                 int64
+	EtcdMaintain              bool
 
 	added   []string // disks that were added while a server ran; from its data directory
 	origins map[string]string
@@ -139,7 +155,7 @@ func span(field func(*Config) *time.Duration) (func(*Config, string) error, func
 
 // parseSpan reads a time such as 90m, 24h or 7d.
 func parseSpan(text string) (time.Duration, error) {
-	bad := fmt.Errorf("want a time such as 90m, 24h or 7d: %w", atoll.ErrInvalid)
+	bad := fmt.Errorf("want a duration such as 90m, 24h or 7d: %w", atoll.ErrInvalid)
 	if days, ok := strings.CutSuffix(text, "d"); ok {
 		n, err := strconv.Atoi(days)
 		if err != nil || n < 0 || n > 36500 {
@@ -175,71 +191,91 @@ func settings() []setting {
 		return &out[len(out)-1]
 	}
 	s, g := str(func(c *Config) *string { return &c.Data })
-	add("data", defaultData(), "directory for the cluster's metadata, keys and (without --disk) disks", s, g)
+	add("data", defaultData(), "data directory: cluster metadata, keys and, without --disk, the storage nodes", s, g)
 	s, g = strs(func(c *Config) *[]string { return &c.Disks })
-	add("disk", "", "directory on a disk that holds data, one storage node each; repeatable (default: three under --data)", s, g).list = true
+	add("disk", "", "directory of a storage node, normally one per disk; repeatable (default: three under --data)", s, g).list = true
 	s, g = strs(func(c *Config) *[]string { return &c.Roles })
-	add("roles", "controller,node,gateway", "what this server does: controller, node, gateway", s, g).list = true
+	add("roles", "controller,node,gateway", "roles of this server: controller, node, gateway", s, g).list = true
 	s, g = str(func(c *Config) *string { return &c.Listen })
-	add("listen", "127.0.0.1:7400", "address of the control API (TLS only beyond loopback); the two ports after it serve the members", s, g)
+	add("listen", "127.0.0.1:7400", "address of the control API (TLS only beyond loopback); the next two ports carry traffic between servers", s, g)
 	s, g = str(func(c *Config) *string { return &c.Advertise })
-	add("advertise", "", "host that others reach this server by (default: that of --listen)", s, g)
+	add("advertise", "", "host name or address at which other servers reach this one (default: that of --listen)", s, g)
 	s, g = str(func(c *Config) *string { return &c.NBD })
-	add("nbd", "127.0.0.1:10809", "address of NBD on TCP, or none", s, g)
+	add("nbd", "127.0.0.1:10809", "TCP address for NBD, or none", s, g)
 	s, g = str(func(c *Config) *string { return &c.NBDSocket })
 	add("nbd-socket", "", "path of NBD's Unix socket (default: nbd.sock in the data directory)", s, g)
 	s, g = str(func(c *Config) *string { return &c.NBDAuth })
-	add("nbd-auth", "", "who may use volumes over NBD on TCP: users, each its own, by certificate or key; or open, all who get through (default: open on loopback, else users)", s, g)
+	add("nbd-auth", "", "NBD access over TCP: users (each user's own volumes, by certificate or key) or open (any client that can connect) (default: open on loopback, otherwise users)", s, g)
 	s, g = str(func(c *Config) *string { return &c.TLSCert })
-	add("nbd-tls-cert", "", "certificate (PEM) of the NBD server instead of the cluster's; makes TLS a must on TCP", s, g)
+	add("nbd-tls-cert", "", "certificate (PEM) for NBD instead of the cluster's; makes TLS mandatory on TCP", s, g)
 	s, g = str(func(c *Config) *string { return &c.TLSKey })
 	add("nbd-tls-key", "", "its key (PEM)", s, g)
 	s, g = str(func(c *Config) *string { return &c.TLSCA })
-	add("nbd-tls-ca", "", "authority (PEM) of certificates for NBD clients, besides the cluster's; the common name is the user's", s, g)
+	add("nbd-tls-ca", "", "additional CA (PEM) for NBD client certificates; the common name is the user name", s, g)
 	s, g = str(func(c *Config) *string { return &c.Redis })
-	add("redis", "127.0.0.1:6380", "address for clients of Redis, or none; beyond loopback they speak TLS and log in as Atoll's users", s, g)
+	add("redis", "127.0.0.1:6380", "TCP address for Redis clients, or none; beyond loopback, clients must use TLS and log in as Atoll users", s, g)
+	s, g = num(func(c *Config) *int { return &c.MaxConnections }, 16, 1<<20)
+	add("max-connections", "10000", "maximum concurrent connections on each of the API, Redis and NBD ports (NBD: at most 1024)", s, g)
+	s, g = boolean(func(c *Config) *bool { return &c.PrivateMetrics })
+	add("private-metrics", "false", "show the metrics that name media only to administrators who log in", s, g).boolean = true
 	s, g = str(func(c *Config) *string { return &c.Join })
-	add("join", "", "API address of a server whose cluster to join", s, g)
+	add("join", "", "API address of a server in the cluster to join", s, g)
 	s, g = str(func(c *Config) *string { return &c.Token })
-	add("token", "", `token from "atoll token create", to join with`, s, g).secret = true
+	add("token", "", `join token from "atoll token create"`, s, g).secret = true
 	s, g = strs(func(c *Config) *[]string { return &c.Etcd })
 	add("etcd", "", "endpoints of an external etcd instead of the embedded one", s, g).list = true
+	s, g = str(func(c *Config) *string { return &c.EtcdCA })
+	add("etcd-ca", "", "CA (PEM) of the external etcd's certificates (default: the system's)", s, g)
+	s, g = str(func(c *Config) *string { return &c.EtcdCert })
+	add("etcd-cert", "", "client certificate (PEM) for the external etcd", s, g)
+	s, g = str(func(c *Config) *string { return &c.EtcdKey })
+	add("etcd-key", "", "its key (PEM)", s, g)
+	s, g = str(func(c *Config) *string { return &c.EtcdUser })
+	add("etcd-user", "", "user of the external etcd", s, g)
+	s, g = str(func(c *Config) *string { return &c.EtcdPasswordFile })
+	add("etcd-password-file", "", "file with that user's password", s, g)
+	s, g = str(func(c *Config) *string { return &c.EtcdPassword })
+	add("etcd-password", "", "that user's password; set it in the configuration file or the environment, because other processes can read flags", s, g).secret = true
+	s, g = size(func(c *Config) *int64 { return &c.EtcdQuota })
+	add("etcd-quota", "2G", "--quota-backend-bytes of an external etcd before 3.6, which does not report it", s, g)
+	s, g = boolean(func(c *Config) *bool { return &c.EtcdMaintain })
+	add("etcd-maintain", "true", "controllers compact and defragment the external etcd and clear its NOSPACE alarm", s, g).boolean = true
 	s, g = num(func(c *Config) *int { return &c.Replicas }, 0, atoll.MaxCopies)
-	add("replicas", "0", "copies of new volumes' data (0: three, or as many as there are nodes)", s, g)
+	add("replicas", "0", "default replica count of new media (0: three, or the number of nodes if fewer)", s, g)
 	s, g = size(func(c *Config) *int64 { return &c.Memory })
-	add("memory", "1G", "memory that the server may have in all, from 320M on", s, g)
+	add("memory", "1G", "memory limit of the whole server, at least 320M", s, g)
 	s, g = size(func(c *Config) *int64 { return &c.DiskLimit })
-	add("disk-limit", "0B", "bytes that each storage node may use (0B: the whole disk)", s, g)
+	add("disk-limit", "0B", "capacity limit of each storage node (0B: the whole disk)", s, g)
 	s, g = num(func(c *Config) *int { return &c.Spare }, 0, 64)
 	add("spare", "3", "prewritten 64 MiB segment files kept ready on each disk", s, g)
 	s, g = str(func(c *Config) *string { return &c.Host })
 	add("host", "", "name of this machine as a failure domain (default: the host name)", s, g)
 	s, g = str(func(c *Config) *string { return &c.Rack })
-	add("rack", "", "name of the rack it stands in", s, g)
+	add("rack", "", "name of this machine's rack as a failure domain", s, g)
 	s, g = span(func(c *Config) *time.Duration { return &c.RepairFrom })
-	add("repair-after", "5m", "how long a node may be down before its copies are made anew on others; the elected controller's counts", s, g)
+	add("repair-after", "5m", "how long a node may be down before its data is repaired onto other nodes; the leader's value applies", s, g)
 	s, g = size(func(c *Config) *int64 { return &c.RepairRate })
-	add("repair-rate", "0B", "bytes a second that each node copies for repair at most (0B: all it can while idle, a part of that while in use)", s, g)
+	add("repair-rate", "0B", "repair bandwidth limit per node, in bytes per second (0B: unlimited while idle, a share under client load)", s, g)
 	s, g = size(func(c *Config) *int64 { return &c.ScrubRate })
-	add("scrub-rate", "32M", "bytes a second of each node that are verified in the background, and repaired, less while the node is in use (0B: none)", s, g)
+	add("scrub-rate", "32M", "background scrub rate per node, in bytes per second; lower under client load (0B: no scrub)", s, g)
 	s, g = span(func(c *Config) *time.Duration { return &c.ScrubEvery })
-	add("scrub-every", "7d", "how long a node rests after it has verified all its copies", s, g)
+	add("scrub-every", "7d", "pause between a node's scrub passes", s, g)
 	s, g = span(func(c *Config) *time.Duration { return &c.EvictAfter })
-	add("evict-after", "10m", "how long a node keeps copies that other nodes have taken over", s, g)
+	add("evict-after", "10m", "how long a node keeps replicas that have moved to other nodes", s, g)
 	s, g = span(func(c *Config) *time.Duration { return &c.TrashKeep })
-	add("trash-keep", "24h", "how long removed volumes stay in the trash (0: they are deleted at once)", s, g)
+	add("trash-keep", "24h", "how long removed media stay in the trash (0: delete immediately)", s, g)
 	s, g = str(func(c *Config) *string { return &c.CurveAuth })
-	add("curve-auth", "", "Curve's clients: trust their word who they are, or strict, every user proves a password (default: trust on loopback, else strict)", s, g)
+	add("curve-auth", "", "authentication of Curve clients: trust (accept the stated user name) or strict (require a password) (default: trust on loopback, otherwise strict)", s, g)
 	s, g = str(func(c *Config) *string { return &c.CurveRoot })
-	add("curve-root-password", "", "password of root for Curve's clients while the user root has none of its own (default: the one that Curve is shipped with)", s, g).secret = true
+	add("curve-root-password", "", "root's password for Curve clients while the user root has none (default: Curve's default password)", s, g).secret = true
 	s, g = str(func(c *Config) *string { return &c.CurveSizes })
-	add("curve-sizes", "curve", "lengths of the volumes that Curve's clients make: curve (10 GiB to 20 TiB in steps of 1 GiB) or any", s, g)
+	add("curve-sizes", "curve", "volume sizes allowed for Curve clients: curve (10 GiB to 20 TiB in steps of 1 GiB) or any", s, g)
 	s, g = boolean(func(c *Config) *bool { return &c.CurveOpen })
-	add("curve-precise-open", "false", "a refused open tells Curve's clients why, not always -2", s, g).boolean = true
+	add("curve-precise-open", "false", "return the real error code to Curve clients when an open fails, instead of -2", s, g).boolean = true
 	s, g = boolean(func(c *Config) *bool { return &c.CurveLimit })
-	add("curve-default-limits", "false", "volumes that Curve's clients make get the limits that Curve computes from their length", s, g).boolean = true
+	add("curve-default-limits", "false", "apply Curve's size-based rate limits to volumes that Curve clients create", s, g).boolean = true
 	s, g = strs(func(c *Config) *[]string { return &c.Origins })
-	add("mimei-origins", "", "origins of web pages that may make the calls of MiMei, as https://app.example:8443, or * for all; repeatable", s, g).list = true
+	add("mimei-origins", "", "web origins allowed to call the MiMei API, such as https://app.example:8443, or * for all; repeatable", s, g).list = true
 	s, g = str(func(c *Config) *string { return &c.LogLevel })
 	add("log-level", "info", "debug, info, warn or error", s, g)
 	s, g = str(func(c *Config) *string { return &c.LogFormat })
@@ -263,7 +299,7 @@ func defaultData() string {
 
 // AddFlags adds a flag for each setting to fs, and --config.
 func AddFlags(fs *pflag.FlagSet) {
-	fs.String("config", "", "TOML file with settings (env ATOLL_CONFIG; default /etc/atoll/atoll.toml if there)")
+	fs.String("config", "", "TOML configuration file (env ATOLL_CONFIG; default: /etc/atoll/atoll.toml if it exists)")
 	for _, s := range settings() {
 		if s.list {
 			fs.StringSlice(s.key, nil, s.usage)
@@ -322,7 +358,7 @@ func LoadConfig(fs *pflag.FlagSet, environ []string) (*Config, error) {
 
 // absolute makes paths independent of the working directory.
 func (c *Config) absolute() (err error) {
-	paths := []*string{&c.Data, &c.NBDSocket, &c.TLSCert, &c.TLSKey, &c.TLSCA}
+	paths := []*string{&c.Data, &c.NBDSocket, &c.TLSCert, &c.TLSKey, &c.TLSCA, &c.EtcdCA, &c.EtcdCert, &c.EtcdKey, &c.EtcdPasswordFile}
 	for i := range c.Disks {
 		paths = append(paths, &c.Disks[i])
 	}
@@ -449,24 +485,30 @@ func (c *Config) check() error {
 	}
 	if host, _, err := net.SplitHostPort(c.Listen); err == nil && c.Advertise == "" {
 		if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
-			return fmt.Errorf("setting listen = %q is every address of this machine: say with --advertise which one others reach it by: %w", c.Listen, atoll.ErrInvalid)
+			return fmt.Errorf("setting listen = %q is a wildcard address: set --advertise to the address that other servers should use: %w", c.Listen, atoll.ErrInvalid)
 		}
 	}
 	if c.NBDAuth != "" && c.NBDAuth != "open" && c.NBDAuth != "users" {
 		return fmt.Errorf("setting nbd-auth = %q: want open or users: %w", c.NBDAuth, atoll.ErrInvalid)
 	}
-	if c.NBD != "none" && c.NBD != "" && !loopback(c.NBD) && c.NBDAuth == "open" && (c.TLSCert == "" || c.TLSKey == "" || c.TLSCA == "") {
-		return fmt.Errorf("setting nbd = %q goes beyond loopback: with --nbd-auth open that needs --nbd-tls-cert, --nbd-tls-key and --nbd-tls-ca, so that strangers stay out: %w", c.NBD, atoll.ErrDenied)
+	if p := listen.PolicyFor(loginChoice(c.NBDAuth), c.NBD); c.NBD != "none" && c.NBD != "" && p.TLS && !p.Login && (c.TLSCert == "" || c.TLSKey == "" || c.TLSCA == "") {
+		return fmt.Errorf("setting nbd = %q is beyond loopback: --nbd-auth open then requires --nbd-tls-cert, --nbd-tls-key and --nbd-tls-ca to authenticate clients: %w", c.NBD, atoll.ErrDenied)
 	}
 	if (c.TLSCert == "") != (c.TLSKey == "") {
-		return fmt.Errorf("--nbd-tls-cert and --nbd-tls-key go together: %w", atoll.ErrInvalid)
+		return fmt.Errorf("--nbd-tls-cert and --nbd-tls-key must be given together: %w", atoll.ErrInvalid)
+	}
+	if len(c.Etcd) == 0 && c.EtcdCA+c.EtcdCert+c.EtcdKey+c.EtcdUser+c.EtcdPassword+c.EtcdPasswordFile != "" {
+		return fmt.Errorf("external etcd settings require --etcd: %w", atoll.ErrInvalid)
+	}
+	if c.EtcdPassword != "" && c.EtcdPasswordFile != "" {
+		return fmt.Errorf("--etcd-password and --etcd-password-file are mutually exclusive: %w", atoll.ErrInvalid)
 	}
 	if c.Memory < 64<<20 {
 		return fmt.Errorf("setting memory = %s: want at least 64M: %w", atoll.FormatSize(c.Memory), atoll.ErrInvalid)
 	}
 	if c.Join != "" && c.Token == "" {
-		if _, err := os.Stat(filepath.Join(c.Data, memberFile)); err != nil {
-			return fmt.Errorf(`--join needs --token the first time; make one there with "atoll token create": %w`, atoll.ErrInvalid)
+		if _, err := os.Stat(filepath.Join(c.Data, member.RecordFile)); err != nil {
+			return fmt.Errorf(`the first --join needs --token; create one on that cluster with "atoll token create": %w`, atoll.ErrInvalid)
 		}
 	}
 	if c.CurveAuth != "" && c.CurveAuth != "trust" && c.CurveAuth != "strict" {
@@ -477,32 +519,13 @@ func (c *Config) check() error {
 	}
 	for _, o := range c.Origins {
 		if u, err := url.Parse(o); o != "*" && (err != nil || u.Host == "" || o != strings.ToLower(u.Scheme+"://"+u.Host)) {
-			return fmt.Errorf("setting mimei-origins = %q: want scheme://host[:port] in small letters, or *: %w", o, atoll.ErrInvalid)
+			return fmt.Errorf("setting mimei-origins = %q: want scheme://host[:port] in lower case, or *: %w", o, atoll.ErrInvalid)
 		}
 	}
 	if c.LogFormat != "text" && c.LogFormat != "json" {
 		return fmt.Errorf("setting log-format = %q: want text or json: %w", c.LogFormat, atoll.ErrInvalid)
 	}
 	return nil
-}
-
-// loopback reports whether addr can be reached from this machine only.
-func loopback(addr string) bool {
-	host, _, err := net.SplitHostPort(addr)
-	if err != nil {
-		return false
-	}
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
-}
-
-// reach is addr as others reach it: with the advertised host.
-func (c *Config) reach(addr string) string {
-	_, port, err := net.SplitHostPort(addr)
-	if c.Advertise == "" || err != nil {
-		return addr
-	}
-	return net.JoinHostPort(c.Advertise, port)
 }
 
 // has reports whether the server has the role.
@@ -541,4 +564,62 @@ func DemoConfig(dir string, nodes int, listen, nbdAddr, limit string) (*Config, 
 			return c, c.check()
 		}
 	}
+}
+
+// curveTrusts reports whether Curve's clients on TCP are believed who they are.
+func (c *Config) curveTrusts() bool {
+	return !listen.PolicyFor(loginChoice(c.CurveAuth), c.Listen).Login
+}
+
+// loginChoice reads the settings nbd-auth and curve-auth.
+func loginChoice(setting string) listen.Login {
+	switch setting {
+	case "users", "strict":
+		return listen.LoginAlways
+	case "open", "trust":
+		return listen.LoginNever
+	}
+	return listen.LoginBeyondLoopback
+}
+
+// Setting is a setting with its value and where that comes from.
+type Setting struct{ Key, Value, Origin string }
+
+// Settings lists all settings. Secrets are not shown.
+func (c *Config) Settings() []Setting {
+	var out []Setting
+	for _, s := range settings() {
+		value := s.get(c)
+		if s.secret && value != "" {
+			value = "***"
+		}
+		out = append(out, Setting{s.key, value, c.origins[s.key]})
+	}
+	return out
+}
+
+// Config returns the settings that concern the server's place in the cluster.
+func (c *Config) memberConfig() *member.Config {
+	return &member.Config{
+		Data: c.Data, Host: c.Host, Roles: c.Roles, Listen: c.Listen, Advertise: c.Advertise, NBD: c.NBD, Join: c.Join, Token: c.Token,
+		Etcd: c.Etcd, EtcdCA: c.EtcdCA, EtcdCert: c.EtcdCert, EtcdKey: c.EtcdKey, EtcdUser: c.EtcdUser, EtcdPassword: c.EtcdPassword,
+		EtcdPasswordFile: c.EtcdPasswordFile, EtcdQuota: c.EtcdQuota, EtcdMaintain: c.EtcdMaintain,
+	}
+}
+
+// disks returns the directories of the storage nodes.
+func (c *Config) disks() []string {
+	out := slices.Clone(c.Disks)
+	if len(out) == 0 {
+		out = make([]string, c.nodes)
+		for i := range out {
+			out[i] = filepath.Join(c.Data, "disks", fmt.Sprint(i+1))
+		}
+	}
+	for _, p := range c.added {
+		if !slices.Contains(out, p) {
+			out = append(out, p)
+		}
+	}
+	return out
 }

@@ -77,7 +77,7 @@ func TestConfigErrors(t *testing.T) {
 		{"any address", none, []string{"--listen", "0.0.0.0:7400"}, "--advertise", atoll.ErrInvalid},
 		{"open NBD", none, []string{"--nbd", "10.0.0.1:10809", "--nbd-auth", "open"}, "--nbd-tls-ca", atoll.ErrDenied},
 		{"NBD for whom", none, []string{"--nbd-auth", "friends"}, "open or users", atoll.ErrInvalid},
-		{"half a certificate", none, []string{"--nbd-tls-cert", "x"}, "go together", atoll.ErrInvalid},
+		{"half a certificate", none, []string{"--nbd-tls-cert", "x"}, "given together", atoll.ErrInvalid},
 		{"join without token", none, []string{"--join", "h:1", "--data", t.TempDir()}, "atoll token create", atoll.ErrInvalid},
 		{"origin with a path", none, []string{"--mimei-origins", "https://app.example/"}, "scheme://host", atoll.ErrInvalid},
 		{"curve sizes", none, []string{"--curve-sizes", "odd"}, "curve or any", atoll.ErrInvalid},

@@ -21,7 +21,7 @@ func TestAddDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	add := func(path string) (*atollv1.Node, error) {
-		return (&backend{s: s}).AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: path})
+		return s.control.AddDisk(t.Context(), &atollv1.AddDiskRequest{Path: path})
 	}
 	for _, bad := range []string{"", "relative", filepath.Join(disk, "none"), home, filepath.Join(home, "letter.txt")} {
 		if n, err := add(bad); !errors.Is(err, atoll.ErrInvalid) {
@@ -38,7 +38,7 @@ func TestAddDisk(t *testing.T) {
 	mustStop(t, s)
 	s = start(t, cfg, Options{})
 	defer mustStop(t, s)
-	if len(s.disks.list()) != 4 {
-		t.Errorf("%d disks after a start", len(s.disks.list()))
+	if len(s.disks.List()) != 4 {
+		t.Errorf("%d disks after a start", len(s.disks.List()))
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/pki"
 )
@@ -19,7 +20,7 @@ import (
 // showing is the TLS configuration of a user's program.
 func showing(t *testing.T, s *Server, user string) *tls.Config {
 	t.Helper()
-	c, err := (&backend{s: s}).CertifyUser(t.Context(), &atollv1.CertifyUserRequest{Name: user})
+	c, err := s.control.CertifyUser(t.Context(), &atollv1.CertifyUserRequest{Name: user})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +39,7 @@ func TestDoorCertificates(t *testing.T) {
 	defer mustStop(t, s)
 	people(t, s)
 	create(t, s, "roots", "")
-	b := &backend{s: s}
+	b := s.control
 	if _, err := b.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "ghost", Password: "x"}); err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +73,7 @@ func TestDoorCertificates(t *testing.T) {
 		{"alice", alice, "disk hers/disk", nil, atoll.ErrDenied, true},
 		{"bob", bob, "", atoll.ErrDenied, atoll.ErrDenied, false},
 		{"carol, an administrator", carol, "disk hers/disk roots", nil, nil, true},
-		{"a member", s.home.identity.ClientTLS(""), "disk hers/disk roots", nil, nil, true},
+		{"a member", s.home.Identity.ClientTLS(""), "disk hers/disk roots", nil, nil, true},
 		{"a removed user", ghost, "error", atoll.ErrDenied, atoll.ErrDenied, false},
 		{"another authority's alice", impostor, "", atoll.ErrDenied, atoll.ErrDenied, false},
 		{"nobody", nobody, "", atoll.ErrDenied, atoll.ErrDenied, false},
@@ -121,7 +122,7 @@ func TestDoorKeys(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t), "--nbd", freePort(t), "--nbd-auth", "users"), Options{})
 	defer mustStop(t, s)
 	people(t, s)
-	b, ctx := &backend{s: s}, t.Context()
+	b, ctx := s.control, t.Context()
 	as := func(user, password string) *api.Client {
 		c, err := api.NewClient(s.APIAddr(), api.Credential{User: user, Password: password}, nil)
 		if err != nil {
@@ -160,7 +161,7 @@ func TestDoorKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	past := addr
-	past.Export = "disk@@" + s.keys.issue(rec, time.Now().Add(-time.Second))
+	past.Export = "disk@@" + s.logins.Keys.Issue(rec, time.Now().Add(-time.Second))
 	wrong := addr
 	wrong.Export = addr.Export[:len(addr.Export)-1] + "!"
 	for _, c := range []struct {
@@ -181,7 +182,7 @@ func TestDoorKeys(t *testing.T) {
 			t.Errorf("%s: %v, want %v", c.what, err, c.kind)
 		}
 	}
-	for _, conn := range s.nbd.Connections() {
+	for _, conn := range s.volumes.NBDConnections() {
 		if strings.Contains(conn.Export, "@@") {
 			t.Errorf("the list of connections tells a key: %s", conn.Export)
 		}
@@ -230,7 +231,7 @@ func TestDoorOpen(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t), "--nbd", freePort(t)), Options{})
 	defer mustStop(t, s)
 	create(t, s, "disk1", "")
-	for _, export := range []string{"disk1", "disk1@@" + strings.Repeat("a", keyText), ""} {
+	for _, export := range []string{"disk1", "disk1@@" + strings.Repeat("a", auth.KeyText), ""} {
 		c, err := nbd.Dial(t.Context(), nbd.Address{Network: "tcp", Addr: s.NBDAddr(), Export: export}.String(), nbd.DialOptions{})
 		if err != nil {
 			t.Errorf("%q: %v", export, err)

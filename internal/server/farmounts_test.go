@@ -18,7 +18,7 @@ func TestMountFromAnotherServer(t *testing.T) {
 	first := start(t, testConfig(t, testDir(t)), Options{})
 	join := []string{"--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0)}
 	second := start(t, testConfig(t, testDir(t), join...), Options{})
-	b := [2]*backend{{s: second}, {s: first}} // the second has it open
+	b := [2]*control{second.control, first.control} // the second has it open
 	if _, err := b[1].CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}); err != nil {
 		t.Fatal(err)
 	}

@@ -25,11 +25,11 @@ func TestFileDiff(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	must((&backend{s: s}).CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
-	stay, err := s.volumes.visit(ctx, catalog.KindFS, "photos")
+	must(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
+	stay, err := s.volumes.Visit(ctx, catalog.KindFS, "photos")
 	must(nil, err)
-	defer stay.leave()
-	c, tree := stay.tenant.(*fs.FS).Attach(fs.ClientOptions{}), files.At(api.Do, "photos")
+	defer stay.Leave()
+	c, tree := stay.Tenant.(*fs.FS).Attach(fs.ClientOptions{}), files.At(api.Do, "photos")
 	defer c.Close()
 	const far = 1 << 40 // behind a hole that nobody could read through
 	was := map[string]fs.Attr{}

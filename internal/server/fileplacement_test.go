@@ -80,8 +80,8 @@ func TestFilePlacement(t *testing.T) {
 	dir := mountPoint(t)
 	s := healing(t)
 	defer mustStop(t, s)
-	b, ctx := &backend{s: s}, t.Context()
-	eventually(t, "nodes up", func() bool { return b.activeNodes() == 5 })
+	b, ctx := s.control, t.Context()
+	eventually(t, "nodes up", func() bool { return b.ActiveNodes() == 5 })
 	makeFiles(t, s, "cold")
 	mountFiles(t, s, "cold", "", dir)
 	large := make([]byte, 16<<20)
@@ -109,11 +109,11 @@ func TestFilePlacement(t *testing.T) {
 			t.Fatal(err)
 		}
 		o, _ := hosted(s, "cold") // what is in open segments would have to wait
-		if err := errors.Join(o.medium.Roll(ctx, catalog.Hot), o.vol.Checkpoint(ctx), o.medium.Roll(ctx, catalog.Bulk)); err != nil {
+		if err := errors.Join(o.Medium.Roll(ctx, catalog.Hot), o.Volume.Checkpoint(ctx), o.Medium.Roll(ctx, catalog.Bulk)); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "kept as "+to, func() bool {
-			o.vol.Reclaim()
+			o.Volume.Reclaim()
 			v, err := b.Volume(ctx, "cold", false)
 			return err == nil && coded(v.GetCodedBytes())
 		})
@@ -190,7 +190,7 @@ func TestMountsOfVersionsAndDirectories(t *testing.T) {
 	whole, part, old, oldPart := mountPoint(t), mountPoint(t), mountPoint(t), mountPoint(t)
 	cfg := testConfig(t, testDir(t))
 	s := start(t, cfg, Options{})
-	b, ctx := &backend{s: s}, t.Context()
+	b, ctx := s.control, t.Context()
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

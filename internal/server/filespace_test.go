@@ -15,7 +15,7 @@ func TestMountFollowsMedium(t *testing.T) {
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
 		t.Skip("needs root and /dev/fuse")
 	}
-	b, ctx, dir := &backend{codedServer(t, 3)}, t.Context(), t.TempDir()
+	b, ctx, dir := codedServer(t, 3).control, t.Context(), t.TempDir()
 	must := func(_ any, err error) {
 		t.Helper()
 		if err != nil {

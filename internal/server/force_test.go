@@ -17,7 +17,7 @@ import (
 func TestRecoverVolume(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t), "--disk", testDir(t), "--disk", testDir(t)), Options{Faults: true})
 	defer mustStop(t, s)
-	b, ctx := &backend{s: s}, t.Context()
+	b, ctx := s.control, t.Context()
 	create(t, s, "disk1", "writethrough")
 	dev := open(t, s, "disk1")
 	put(t, dev, 0, 8192, 7)
@@ -34,7 +34,7 @@ func TestRecoverVolume(t *testing.T) {
 	try := func() error {
 		ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 		defer cancel()
-		dev, _, err := s.volumes.Open(ctx, "disk1")
+		dev, _, err := openExport(ctx, s, "disk1")
 		if err == nil {
 			s.volumes.Release(dev)
 		}

@@ -11,6 +11,8 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/service"
 )
 
 // What belongs to a volume is done by the server that owns it, whichever is
@@ -26,8 +28,8 @@ func TestForward(t *testing.T) {
 	dev := open(t, second, "disk1")
 	put(t, dev, 0, 8192, 1)
 	v := backup(t, c, "one", "disk1")[0]
-	if v.Name != "one" || len(first.volumes.list()) != 0 {
-		t.Errorf("made %v, the first server has %d volumes open", v, len(first.volumes.list()))
+	if v.Name != "one" || len(first.volumes.Handles()) != 0 {
+		t.Errorf("made %v, the first server has %d volumes open", v, len(first.volumes.Handles()))
 	}
 	put(t, dev, 4096, 4096, 2)
 	l, err := c.Versions.ListVersions(ctx, message(&atollv1.ListVersionsRequest{Name: "disk1"}))
@@ -50,7 +52,7 @@ func TestForward(t *testing.T) {
 	_, err = c.Versions.CreateVersion(ctx, message(&atollv1.CreateVersionRequest{Media: []string{"disk1"}, Name: "one"}))
 	want(t, err, atoll.ErrExist)
 	got, err := c.Volumes.GetVolume(ctx, message(&atollv1.GetVolumeRequest{Name: "disk1", Open: true}))
-	if err != nil || !got.Msg.Open || got.Msg.GetVersions() != 1 || got.Msg.ServedBy != second.session().ID().String() || !strings.Contains(got.Msg.Urls[0], second.home.dir) {
+	if err != nil || !got.Msg.Open || got.Msg.GetVersions() != 1 || got.Msg.ServedBy != second.session().ID().String() || !strings.Contains(got.Msg.Urls[0], second.home.Path()) {
 		t.Errorf("volume %v %v", got, err)
 	}
 	_, err = c.Volumes.DeleteVolume(ctx, message(&atollv1.DeleteVolumeRequest{Name: "disk1"}))
@@ -69,7 +71,7 @@ func TestForward(t *testing.T) {
 	far := client(t, second)
 	eventually(t, "the task is seen from the other server, and ends", func() bool {
 		got, err := far.Tasks.GetTask(ctx, message(&atollv1.GetTaskRequest{Id: task.Msg.Id}))
-		return err == nil && got.Msg.State == taskDone
+		return err == nil && got.Msg.State == service.TaskDone
 	})
 	if all, err := far.Tasks.ListTasks(ctx, message(&atollv1.ListTasksRequest{})); err != nil || len(all.Msg.Tasks) != 1 {
 		t.Errorf("tasks %v %v", all, err)
@@ -78,7 +80,7 @@ func TestForward(t *testing.T) {
 		t.Errorf("group %v", g)
 	}
 
-	view, _, err := first.volumes.Open(ctx, "disk1@one")
+	view, _, err := openExport(ctx, first, "disk1@one")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -113,7 +115,7 @@ func TestForwardWhileAwaited(t *testing.T) {
 	defer mustStop(t, second)
 	create(t, second, "disk1", "writethrough")
 	dev := open(t, second, "disk1")
-	rec, err := first.volumes.find(t.Context(), "disk1")
+	rec, err := first.volumes.Find(t.Context(), "disk1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -121,10 +123,10 @@ func TestForwardWhileAwaited(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	waited := make(chan error, 1)
 	go func() {
-		_, _, err := first.volumes.Open(ctx, "disk1")
+		_, _, err := openExport(ctx, first, "disk1")
 		waited <- err
 	}()
-	eventually(t, "the client waits", func() bool { return first.volumes.has(rec.ID) })
+	eventually(t, "the client waits", func() bool { return first.volumes.Has(rec.ID) })
 	if _, err := client(t, first).Volumes.CheckVolume(t.Context(), message(&atollv1.CheckVolumeRequest{Name: "disk1"})); err != nil {
 		t.Errorf("a call while a client waits: %v", err)
 	}
@@ -135,9 +137,9 @@ func TestForwardWhileAwaited(t *testing.T) {
 }
 
 // hosted finds an open volume by name.
-func hosted(s *Server, name string) (*openVolume, bool) {
-	list := s.volumes.list()
-	i := slices.IndexFunc(list, func(o *openVolume) bool { return o.name == name })
+func hosted(s *Server, name string) (*mediaset.Handle, bool) {
+	list := s.volumes.Handles()
+	i := slices.IndexFunc(list, func(o *mediaset.Handle) bool { return o.Name == name })
 	if i < 0 {
 		return nil, false
 	}

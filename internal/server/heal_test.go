@@ -150,7 +150,7 @@ func TestLostNodeIsReplaced(t *testing.T) {
 	t.Parallel()
 	s := healing(t)
 	defer mustStop(t, s)
-	b := &backend{s: s}
+	b := s.control
 	stop := loaded(t, s)
 	began := time.Now()
 	before, _ := memberOf(s, 3)
@@ -203,7 +203,7 @@ func TestDrain(t *testing.T) {
 	t.Parallel()
 	s := healing(t)
 	defer mustStop(t, s)
-	b := &backend{s: s}
+	b := s.control
 	stop := loaded(t, s)
 	if _, err := b.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 2, State: "draining"}); err != nil {
 		t.Fatal(err)
@@ -244,7 +244,7 @@ func TestBalance(t *testing.T) {
 	t.Parallel()
 	s := healing(t, "--disk-limit", "256M")
 	defer mustStop(t, s)
-	b := &backend{s: s}
+	b := s.control
 	create(t, s, "still", "writethrough")
 	dev := open(t, s, "still")
 	fill(t, dev, 900, false)
@@ -280,7 +280,7 @@ func TestBalance(t *testing.T) {
 func checkAll(t *testing.T, s *Server, names ...string) {
 	t.Helper()
 	for _, name := range names {
-		out, err := (&backend{s: s}).CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
+		out, err := s.control.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -51,7 +51,7 @@ func refusesStrangers(t *testing.T, addr, proto string) {
 
 func token(t *testing.T, s *Server, ttl time.Duration) string {
 	t.Helper()
-	text, _, err := (&backend{s: s}).CreateToken(t.Context(), ttl)
+	text, _, err := s.control.CreateToken(t.Context(), ttl)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +81,7 @@ func TestJoinNode(t *testing.T) {
 	dev := open(t, second, "disk1")
 	fill(t, dev, 20, false)
 	second.volumes.Release(dev)
-	c, err := (&backend{s: second}).CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "disk1", ReadAll: true})
+	c, err := second.control.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "disk1", ReadAll: true})
 	if err != nil || c.CheckedBytes < 2*20<<16 || len(c.Problems)+len(c.Unchecked) > 0 {
 		t.Errorf("check: %v %v", c, err)
 	}
@@ -94,10 +94,10 @@ func TestJoinNode(t *testing.T) {
 	eventually(t, "open at the second", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
-		for _, o := range first.volumes.list() {
-			first.volumes.closeIdle(o, 0)
+		for _, o := range first.volumes.Handles() {
+			first.volumes.CloseIdle(o, 0)
 		}
-		dev, _, err := second.volumes.Open(ctx, "disk1")
+		dev, _, err := openExport(ctx, second, "disk1")
 		if err == nil {
 			verify(t, dev, 20)
 			second.volumes.Release(dev)
@@ -114,7 +114,7 @@ func TestJoinController(t *testing.T) {
 	first := start(t, testConfig(t, testDir(t)), Options{})
 	second := start(t, testConfig(t, testDir(t), "--roles", "controller", "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})
 	eventually(t, "two full members", func() bool {
-		ms, err := second.office.member().Members(t.Context())
+		ms, err := second.membership.Etcd().Members(t.Context())
 		return err == nil && len(ms) == 2 && !ms[0].Learner && !ms[1].Learner
 	})
 	if len(second.cat.State().Nodes) != 3 {
@@ -156,7 +156,7 @@ func TestTokens(t *testing.T) {
 	if err := join("A1nonsense"); !errors.Is(err, atoll.ErrInvalid) && !errors.Is(err, atoll.ErrDenied) {
 		t.Errorf("nonsense: %v", err)
 	}
-	if _, _, err := (&backend{s: s}).CreateToken(t.Context(), 48*time.Hour); !errors.Is(err, atoll.ErrInvalid) {
+	if _, _, err := s.control.CreateToken(t.Context(), 48*time.Hour); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("two days: %v", err)
 	}
 }

@@ -12,17 +12,18 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/service"
 )
 
 // counter reads the number that a database, or a version of one, has.
 func counter(t *testing.T, s *Server, name string) (n int64) {
 	t.Helper()
-	stay, err := s.volumes.visit(t.Context(), catalog.KindDB, name)
+	stay, err := s.volumes.Visit(t.Context(), catalog.KindDB, name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer stay.leave()
-	err = stay.tenant.(*db.DB).View(t.Context(), func(tx *db.Tx) error {
+	defer stay.Leave()
+	err = stay.Tenant.(*db.DB).View(t.Context(), func(tx *db.Tx) error {
 		v, err := tx.Get([]byte("n"))
 		fmt.Sscan(string(v.Text()), &n)
 		return err
@@ -36,13 +37,13 @@ func counter(t *testing.T, s *Server, name string) (n int64) {
 // count adds one to the number, times times, and returns when somebody replaced
 // the database.
 func addUp(ctx context.Context, s *Server, name string, times int) error {
-	stay, err := s.volumes.visit(ctx, catalog.KindDB, name)
+	stay, err := s.volumes.Visit(ctx, catalog.KindDB, name)
 	if err != nil {
 		return err
 	}
-	defer stay.leave()
+	defer stay.Leave()
 	for range times {
-		err := stay.tenant.(*db.DB).Update(ctx, func(tx *db.Tx) error {
+		err := stay.Tenant.(*db.DB).Update(ctx, func(tx *db.Tx) error {
 			_, err := tx.IncrBy([]byte("n"), 1)
 			return err
 		})
@@ -58,7 +59,7 @@ func addUp(ctx context.Context, s *Server, name string, times int) error {
 func TestDatabaseVersions(t *testing.T) {
 	dir := testDir(t)
 	s := start(t, testConfig(t, dir), Options{})
-	b, ctx := &backend{s}, t.Context()
+	b, ctx := s.control, t.Context()
 	if _, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "todo", Kind: "db"}); err != nil {
 		t.Fatal(err)
 	}
@@ -85,18 +86,18 @@ func TestDatabaseVersions(t *testing.T) {
 	if _, err := b.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "todo@5", Name: "copy"}); err != nil {
 		t.Fatal(err)
 	}
-	stay, err := s.volumes.visit(ctx, catalog.KindDB, "todo")
+	stay, err := s.volumes.Visit(ctx, catalog.KindDB, "todo")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := b.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: "todo@5"}); err != nil {
 		t.Fatal(err)
 	}
-	<-stay.ended
-	if err := stay.tenant.(*db.DB).Update(ctx, func(*db.Tx) error { return nil }); !errors.Is(err, atoll.ErrClosed) {
+	<-stay.Ended
+	if err := stay.Tenant.(*db.DB).Update(ctx, func(*db.Tx) error { return nil }); !errors.Is(err, atoll.ErrClosed) {
 		t.Errorf("use of a database that was replaced: %v", err)
 	}
-	stay.leave()
+	stay.Leave()
 	if err := addUp(ctx, s, "copy", 7); err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +113,7 @@ func TestDatabaseVersions(t *testing.T) {
 	defer mustStop(t, s)
 	check()
 	for _, name := range []string{"todo", "copy"} {
-		r, err := (&backend{s}).CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
+		r, err := s.control.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
 		if err != nil || len(r.Problems) > 0 {
 			t.Errorf("check %s: %v %v", name, err, r.GetProblems())
 		}
@@ -123,20 +124,20 @@ func TestDatabaseVersions(t *testing.T) {
 func TestKindRefusals(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
-	b, ctx := &backend{s}, t.Context()
+	b, ctx := s.control, t.Context()
 	if _, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "todo", Kind: "db"}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "x", Kind: "queue"}); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("a kind that there is not: %v", err)
 	}
-	if _, _, err := s.volumes.Open(ctx, "todo"); !errors.Is(err, atoll.ErrInvalid) {
+	if _, _, err := openExport(ctx, s, "todo"); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("a database over NBD: %v", err)
 	}
 	if _, err := b.ResizeVolume(ctx, "todo", 1<<20, true); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("resize of a database: %v", err)
 	}
-	if _, err := s.volumes.visit(ctx, catalog.KindFS, "todo"); !errors.Is(err, atoll.ErrInvalid) {
+	if _, err := s.volumes.Visit(ctx, catalog.KindFS, "todo"); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("a database as a file system: %v", err)
 	}
 	_, err := b.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: "todo@nope"})
@@ -151,36 +152,24 @@ func TestKindRefusals(t *testing.T) {
 	}
 }
 
-// A medium whose tenant was taken away, or could not be opened after a restore, is
-// an error for gateways, which count on the tenant's type.
-func TestStayWithoutTenant(t *testing.T) {
-	for _, i := range []*inside{{}, {tenant: &broken{atoll.ErrCorrupt}}} {
-		left := false
-		s, err := newStay(i, catalog.Medium{Kind: catalog.KindDB}, "todo", func() { left = true })
-		if s != nil || err == nil || !left {
-			t.Errorf("stay %v, left %v: %v", s, left, err)
-		}
-	}
-}
-
 // More keys than one answer holds are all told, in both directions.
 func TestDatabaseDiff(t *testing.T) {
 	t.Parallel()
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
-	b, ctx := &backend{s}, t.Context()
+	b, ctx := s.control, t.Context()
 	create(t, s, "disk1", "")
 	if _, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "todo", Kind: "db"}); err != nil {
 		t.Fatal(err)
 	}
 	backup(t, client(t, s), "empty", "todo", "disk1")
-	stay, err := s.volumes.visit(ctx, catalog.KindDB, "todo")
+	stay, err := s.volumes.Visit(ctx, catalog.KindDB, "todo")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer stay.leave()
-	const n = diffBatch + 1
-	err = stay.tenant.(*db.DB).Update(ctx, func(tx *db.Tx) error {
+	defer stay.Leave()
+	const n = service.DiffBatch + 1
+	err = stay.Tenant.(*db.DB).Update(ctx, func(tx *db.Tx) error {
 		for i := range n {
 			tx.Set(fmt.Append(nil, i), db.Raw(nil), false)
 		}

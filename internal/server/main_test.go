@@ -11,14 +11,18 @@ import (
 	"testing"
 	"time"
 
+	"connectrpc.com/connect"
 	"github.com/spf13/pflag"
 	"go.uber.org/goleak"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/host/hosttest"
+	"github.com/atollstore/atoll/internal/route"
 )
 
 func TestMain(m *testing.M) {
@@ -143,16 +147,27 @@ func client(t *testing.T, s *Server) *api.Client {
 // create makes a volume of 64 MiB.
 func create(t *testing.T, s *Server, name, cache string) {
 	t.Helper()
-	_, err := (&backend{s: s}).CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 64 << 20, Cache: cache})
+	_, err := s.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 64 << 20, Cache: cache})
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
+// openExport opens an export of NBD at a server itself, whichever is its primary.
+func openExport(ctx context.Context, s *Server, name string) (nbd.Device, nbd.Info, error) {
+	local, _, err := s.router.Open(ctx, route.Request{
+		Credential: auth.Trusted(), Action: route.ActionFor(name), Kind: catalog.KindVolume, Name: name, Placement: route.OnlyHere,
+	})
+	if err != nil {
+		return nil, nbd.Info{}, err
+	}
+	return local.Device, local.Info, nil
+}
+
 // open opens a volume as the NBD gateway does.
 func open(t *testing.T, s *Server, name string) nbd.Device {
 	t.Helper()
-	dev, _, err := s.volumes.Open(t.Context(), name)
+	dev, _, err := openExport(t.Context(), s, name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -223,3 +238,6 @@ func eventually(t *testing.T, what string, ok func() bool) {
 		}
 	}
 }
+
+// message wraps a request.
+func message[T any](m *T) *connect.Request[T] { return connect.NewRequest(m) }

@@ -33,7 +33,7 @@ func TestMiMeiOnEveryServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	rec, err := first.cat.MediumByName(t.Context(), "mimei/"+mid)
-	if err != nil || !second.volumes.has(rec.ID) || first.volumes.has(rec.ID) {
+	if err != nil || !second.volumes.Has(rec.ID) || first.volumes.Has(rec.ID) {
 		t.Errorf("the database is not where the sessions are: %v", err)
 	}
 	mustStop(t, second)
@@ -95,14 +95,14 @@ func TestMiMeiOfMediaElsewhere(t *testing.T) {
 	sid := loginMiMei(t, c)
 	owned := func(mid string, kind catalog.MediumKind) string { // a medium that MiMei has never opened
 		t.Helper()
-		if _, err := (&backend{s: second}).CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: mid, Kind: string(kind)}); err != nil {
+		if _, err := second.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: mid, Kind: string(kind)}); err != nil {
 			t.Fatal(err)
 		}
-		stay, err := second.volumes.visit(t.Context(), kind, mid)
+		stay, err := second.volumes.Visit(t.Context(), kind, mid)
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(stay.leave)
+		t.Cleanup(stay.Leave)
 		return mid
 	}
 	base, tree := owned("a-db", catalog.KindDB), owned("a-tree", catalog.KindFS)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
+	mimeifront "github.com/atollstore/atoll/internal/frontend/mimei"
 	gateway "github.com/atollstore/atoll/internal/gateway/mimei"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/medium/fs"
@@ -94,14 +95,14 @@ func (c *caller) survives(want bool, id string, hours int) {
 func TestMiMeiKeepsFiles(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
-	b := mimeiBackend{&backend{s: s}}
+	b := mimeiCluster{mimeifront.NewBackend(s.env), s}
 	t.Run("that come while versions change", func(t *testing.T) { uploadsMeanwhile(t, b) })
 	t.Run("for a day after they were wanted", func(t *testing.T) { filesHaveGrace(t, b) })
 	t.Run("of media in the trash", func(t *testing.T) { filesOfTrash(t, b) })
 	t.Run("and tells when they are damaged", func(t *testing.T) { filesAreVerified(t, b) })
 }
 
-func uploadsMeanwhile(t *testing.T, b mimeiBackend) {
+func uploadsMeanwhile(t *testing.T, b mimeiCluster) {
 	var when string
 	var meanwhile func()
 	c := newCaller(t, &stepsOfVersions{b, func(step string) {
@@ -149,7 +150,7 @@ func (b *stepsOfVersions) Restore(ctx context.Context, name string, number uint6
 }
 
 // macInode finds a Mac file where it is stored.
-func macInode(t *testing.T, b mimeiBackend, id string) (gateway.Files, uint64) {
+func macInode(t *testing.T, b mimeiCluster, id string) (gateway.Files, uint64) {
 	t.Helper()
 	v, err := b.Visit(t.Context(), gateway.KindFS, "mimei/.files", 0)
 	if err != nil {
@@ -164,7 +165,7 @@ func macInode(t *testing.T, b mimeiBackend, id string) (gateway.Files, uint64) {
 }
 
 // age sets back by two days all times that are known of a Mac file.
-func age(t *testing.T, b mimeiBackend, id string) {
+func age(t *testing.T, b mimeiCluster, id string) {
 	t.Helper()
 	const days = 48 * time.Hour
 	files, ino := macInode(t, b, id)
@@ -188,7 +189,7 @@ func age(t *testing.T, b mimeiBackend, id string) {
 	}
 }
 
-func filesHaveGrace(t *testing.T, b mimeiBackend) {
+func filesHaveGrace(t *testing.T, b mimeiCluster) {
 	c := newCaller(t, b)
 	mid := c.medium("{{auto}}")
 	for _, want := range []func(id string){
@@ -210,7 +211,7 @@ func filesHaveGrace(t *testing.T, b mimeiBackend) {
 	c.survives(false, id, 24)
 }
 
-func filesOfTrash(t *testing.T, b mimeiBackend) {
+func filesOfTrash(t *testing.T, b mimeiCluster) {
 	c := newCaller(t, b)
 	const member = "AAAAAAAAAAAAAAAAAAAAAAAAAAA"
 	mid := c.medium("trash")
@@ -219,7 +220,7 @@ func filesOfTrash(t *testing.T, b mimeiBackend) {
 	now := c.upload(mid, "of cur")
 	c.do("MMSetRight", c.sid, mid, member, 5)
 	refs := c.do("MMGetRefs", c.sid, mid)
-	first, err := b.b.s.cat.MediumByName(t.Context(), "mimei/"+mid)
+	first, err := b.s.cat.MediumByName(t.Context(), "mimei/"+mid)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -235,13 +236,13 @@ func filesOfTrash(t *testing.T, b mimeiBackend) {
 	other := c.upload(mid, "of the second")
 	c.do("MMDelete", c.sid, mid)
 
-	if _, err := b.b.RestoreTrash(t.Context(), &atollv1.RestoreTrashRequest{Id: first.ID.String()}); err != nil {
+	if _, err := b.s.control.RestoreTrash(t.Context(), &atollv1.RestoreTrashRequest{Id: first.ID.String()}); err != nil {
 		t.Fatal(err)
 	}
 	is(t, refs)(c.try("MMGetRefs", c.sid, mid))
 	is(t, uint64(5))(c.try("MMGetRight", c.sid, mid, member))
 	c.survives(true, other, 0)
-	if _, err := b.b.PurgeTrash(t.Context(), &atollv1.PurgeTrashRequest{All: true}); err != nil {
+	if _, err := b.s.control.PurgeTrash(t.Context(), &atollv1.PurgeTrashRequest{All: true}); err != nil {
 		t.Fatal(err)
 	}
 	c.survives(false, other, 0)
@@ -249,7 +250,7 @@ func filesOfTrash(t *testing.T, b mimeiBackend) {
 	c.survives(true, now, 0)
 }
 
-func filesAreVerified(t *testing.T, b mimeiBackend) {
+func filesAreVerified(t *testing.T, b mimeiCluster) {
 	c := newCaller(t, b)
 	const text = "contents"
 	id := c.upload("", text)
@@ -265,4 +266,10 @@ func filesAreVerified(t *testing.T, b mimeiBackend) {
 	c.refused(mimei.ErrIntegrity, "MFSetCid", c.sid, c.medium("{{auto}}"), id)
 	spoil(len(text)) // its sums
 	c.refused(mimei.ErrIntegrity, "MFOpenMacFile", c.sid, "", id)
+}
+
+// mimeiCluster is the backend of MiMei at a server.
+type mimeiCluster struct {
+	gateway.Backend
+	s *Server
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	mimeifront "github.com/atollstore/atoll/internal/frontend/mimei"
 	gateway "github.com/atollstore/atoll/internal/gateway/mimei"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/mimei"
@@ -144,7 +145,7 @@ func (c *caller) prepare(versions int) string {
 func TestMiMeiEndsAtEachStep(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
-	b := mimeiBackend{&backend{s: s}}
+	b := mimeiCluster{mimeifront.NewBackend(s.env), s}
 	for name, x := range map[string]struct {
 		versions int
 		call     func(c *caller, mid string) (any, error)
@@ -192,7 +193,7 @@ func TestMiMeiEndsAtEachStep(t *testing.T) {
 				c.do("MMDelete", c.sid, mid)
 			}
 			c.refused(mimei.ErrNotExist, "MMGetRight", c.sid, mid, "")
-			if _, err := b.b.RestoreTrash(t.Context(), &atollv1.RestoreTrashRequest{Path: "mimei/" + mid}); err != nil {
+			if _, err := b.s.control.RestoreTrash(t.Context(), &atollv1.RestoreTrashRequest{Path: "mimei/" + mid}); err != nil {
 				t.Fatal(err)
 			}
 			is(t, outcome{"cur: state0 []; next: 1", []string{"file0"}})(c.look(mid), nil)

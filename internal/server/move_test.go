@@ -2,6 +2,7 @@ package server
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
+	"github.com/atollstore/atoll/internal/mediaset"
 )
 
 // pair starts two servers, both with doors for Redis, of which the first has the disks.
@@ -196,7 +199,7 @@ func TestFollowTheDead(t *testing.T) {
 	if err := first.cat.EndSession(ctx, second.session().ID()); err != nil { // by which it notices
 		t.Fatal(err)
 	}
-	eventually(t, "the owner has lost both", func() bool { return len(second.volumes.list()) == 0 })
+	eventually(t, "the owner has lost both", func() bool { return len(second.volumes.Handles()) == 0 })
 	p := make([]byte, 12)
 	if err := through.ReadAt(ctx, p, 0); err != nil || string(p) != "writethrough" {
 		t.Errorf("read after the owner's death: %q, %v", p, err)
@@ -208,18 +211,16 @@ func TestFollowTheDead(t *testing.T) {
 func TestWriteAtTheDead(t *testing.T) {
 	first, second := pair(t, Options{})
 	ctx := t.Context()
-	follow := func(name string) *follower {
+	follow := func(name string) *nbdfront.Follower {
 		create(t, first, name, "writethrough")
 		dialNBD(t, second, name)
 		dialNBD(t, first, name)
 		o, _ := hosted(second, name)
-		first.followers.mu.Lock()
-		defer first.followers.mu.Unlock()
-		return first.followers.mu.by[o.id.String()]
+		return first.nbd.FollowerOf(o.ID)
 	}
 	busy, idle := follow("busy"), follow("idle")
 	made := 0
-	err := busy.change(ctx, func(*spot) error {
+	err := busy.Change(ctx, func(*nbdfront.Spot) error {
 		if made++; made > 1 {
 			return nil
 		}
@@ -230,30 +231,33 @@ func TestWriteAtTheDead(t *testing.T) {
 		if err := first.cat.EndSession(ctx, second.session().ID()); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the owner has lost both", func() bool { return len(second.volumes.list()) == 0 })
+		eventually(t, "the owner has lost both", func() bool { return len(second.volumes.Handles()) == 0 })
 		return atoll.ErrUnreachable
 	})
-	if err == nil || made != 1 || !busy.lost.Load() {
-		t.Errorf("made %d times: %v; disconnected: %v", made, err, busy.lost.Load())
+	if err == nil || made != 1 || !busy.Lost.Load() {
+		t.Errorf("made %d times: %v; disconnected: %v", made, err, busy.Lost.Load())
 	}
-	eventually(t, "the connection has ended", func() bool { return !idle.at.Load().reaches() })
+	eventually(t, "the connection has ended", func() bool { return idle.At.Load().Gone() })
 	if err := idle.Write(ctx, nil, []byte("later"), 0, false); err != nil {
 		t.Errorf("write after the owner's death: %v", err)
 	}
 }
 
 // takeOver makes a server the owner of a volume as if the owner until now were dead.
-func takeOver(t *testing.T, by *Server, o *openVolume) {
+func takeOver(t *testing.T, by *Server, o *mediaset.Handle) {
 	t.Helper()
-	h, err := by.cat.Head(t.Context(), o.id)
-	if err != nil {
-		t.Fatal(err)
-	}
-	h.Process, h.Clean = atoll.UUID{}, false
-	if _, err := by.cat.SwapHead(t.Context(), h); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := by.cat.Acquire(t.Context(), o.id, by.session()); err != nil {
+	eventually(t, "the head is changed between two changes by its primary", func() bool {
+		h, err := by.cat.Head(t.Context(), o.ID)
+		if err == nil {
+			h.Process, h.Clean = atoll.UUID{}, false
+			_, err = by.cat.SwapHead(t.Context(), h)
+		}
+		if err != nil && !errors.Is(err, atoll.ErrConflict) {
+			t.Fatal(err)
+		}
+		return err == nil
+	})
+	if _, err := by.cat.Acquire(t.Context(), o.ID, by.session()); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -270,11 +274,11 @@ func TestMoveRefused(t *testing.T) {
 	want(t, move("nowhere", false), atoll.ErrNotExist)
 	want(t, move("", false), atoll.ErrInvalid)
 	want(t, move(first.session().Process().Host, false), atoll.ErrInvalid) // both are there
-	rec, err := first.volumes.find(t.Context(), "disk1")
+	rec, err := first.volumes.Find(t.Context(), "disk1")
 	if err != nil {
 		t.Fatal(err)
 	}
-	o, err := first.volumes.acquire(t.Context(), rec) // as a check does
+	o, err := first.volumes.Acquire(t.Context(), rec) // as a check does
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -282,7 +286,7 @@ func TestMoveRefused(t *testing.T) {
 	if err := move(second.apiAddr, true); err != nil {
 		t.Errorf("forced: %v", err)
 	}
-	first.volumes.release(o)
+	first.volumes.Put(o)
 	v, err := c.Volumes.GetVolume(t.Context(), message(&atollv1.GetVolumeRequest{Name: "disk1"}))
 	if err != nil || v.Msg.Server != second.apiAddr {
 		t.Errorf("served by %v, %v", v, err)

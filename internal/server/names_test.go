@@ -12,7 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/maintenance"
 	"github.com/atollstore/atoll/internal/qos"
 )
 
@@ -109,7 +109,6 @@ func tree(t *testing.T, s *Server, c *api.Client) {
 
 func trash(t *testing.T, s *Server, c *api.Client) {
 	ctx := t.Context()
-	b := &backend{s: s}
 	create(t, s, "t/a", "writethrough")
 	dev := open(t, s, "t/a")
 	put(t, dev, 0, 4096, 5)
@@ -118,7 +117,7 @@ func trash(t *testing.T, s *Server, c *api.Client) {
 	if err != nil || del.Msg.TrashId == "" || time.Until(del.Msg.Expires.AsTime()) < 23*time.Hour {
 		t.Fatalf("deleted %v %v", del, err)
 	}
-	_, _, err = s.volumes.Open(ctx, "t/a")
+	_, _, err = openExport(ctx, s, "t/a")
 	want(t, err, atoll.ErrNotExist)
 	create(t, s, "t/a", "")
 	_, err = c.Trash.RestoreTrash(ctx, message(&atollv1.RestoreTrashRequest{Id: del.Msg.TrashId}))
@@ -155,14 +154,14 @@ func trash(t *testing.T, s *Server, c *api.Client) {
 		slices.Sort(out)
 		return out
 	}
-	if err := b.expireTrash(ctx, time.Now(), &scarcity{}); err != nil || len(left()) != 2 {
+	if err := s.worker.ExpireTrash(ctx, time.Now(), &maintenance.Scarcity{}); err != nil || len(left()) != 2 {
 		t.Errorf("expired early: %v %v", left(), err)
 	}
-	var room scarcity
-	if err := b.expireTrash(ctx, time.Now().Add(90*time.Minute), &room); err != nil || len(left()) != 2 {
+	var room maintenance.Scarcity
+	if err := s.worker.ExpireTrash(ctx, time.Now().Add(90*time.Minute), &room); err != nil || len(left()) != 2 {
 		t.Errorf("expired by a clock that may be wrong: %v %v", left(), err)
 	}
-	if err := b.expireTrash(ctx, time.Now().Add(100*time.Minute), &room); err != nil || !slices.Equal(left(), []string{"q/r"}) {
+	if err := s.worker.ExpireTrash(ctx, time.Now().Add(100*time.Minute), &room); err != nil || !slices.Equal(left(), []string{"q/r"}) {
 		t.Errorf("expired: %v %v", left(), err)
 	}
 	if r, err := c.Trash.PurgeTrash(ctx, message(&atollv1.PurgeTrashRequest{ExpiredBefore: soon})); err != nil || r.Msg.Removed != 0 {
@@ -176,40 +175,6 @@ func trash(t *testing.T, s *Server, c *api.Client) {
 	create(t, s, "t/now", "")
 	if _, err := c.Volumes.DeleteVolume(ctx, message(&atollv1.DeleteVolumeRequest{Name: "t/now", Now: true})); err != nil || len(left()) != 0 {
 		t.Errorf("deleted now: %v %v", left(), err)
-	}
-	now := time.Now()
-	old := map[atoll.MediumID]catalog.Trash{}
-	for hours := range 3 {
-		old[atoll.MediumID(hours+1)] = catalog.Trash{Removed: now.Add(-time.Duration(hours) * time.Hour), Expires: now.Add(time.Hour)}
-	}
-	for early, want := range map[bool][]atoll.MediumID{false: nil, true: {3}} {
-		if got := new(scarcity).toPurge(old, now, early); !slices.Equal(got, want) {
-			t.Errorf("early %v: purged %v", early, got)
-		}
-	}
-}
-
-// Room is scarce only when it has been for a while, and nothing is being deleted:
-// nodes tell late what a deletion has freed.
-func TestScarcity(t *testing.T) {
-	var c scarcity
-	now := time.Now()
-	for i, step := range []struct {
-		after    time.Duration
-		used     float64
-		deleting bool
-		want     bool
-	}{
-		{0, 0.75, false, false}, {time.Hour, 0.95, false, false}, {9 * time.Second, 0.94, false, false}, {time.Second, 0.94, false, true},
-		{time.Second, 0.99, true, false},  // the first one is on its way
-		{time.Second, 0.95, false, false}, // gone, and not reported yet
-		{time.Second, 0.75, false, false}, {9 * time.Second, 0.95, false, false}, {time.Second, 0.93, false, false},
-		{time.Second, 0.95, false, false}, {10 * time.Second, 0.95, false, true},
-	} {
-		now = now.Add(step.after)
-		if got := c.lasts(now, step.used, step.deleting); got != step.want {
-			t.Errorf("step %d, %+v: %v", i, step, got)
-		}
 	}
 }
 
@@ -271,8 +236,8 @@ func limits(t *testing.T, s *Server, c *api.Client) {
 	}
 	dev := open(t, s, "l")
 	defer s.volumes.Release(dev)
-	o := s.volumes.list()[0]
-	if got := o.limits.Limits(); got[qos.IOPSTotal].Rate != 5 {
+	o := s.volumes.Handles()[0]
+	if got := o.Limits.Limits(); got[qos.IOPSTotal].Rate != 5 {
 		t.Errorf("limits after create: %v", got)
 	}
 	l, err := c.Names.SetLimits(ctx, message(&atollv1.SetLimitsRequest{Name: "l", Limits: &atollv1.Limits{
@@ -281,7 +246,7 @@ func limits(t *testing.T, s *Server, c *api.Client) {
 	if err != nil || l.Msg.Iops != nil || l.Msg.WriteBytes.GetBurstSeconds() != 3 {
 		t.Errorf("limits %v %v", l, err)
 	}
-	if got := o.limits.Limits(); got[qos.IOPSTotal].Rate != 0 || got[qos.BPSWrite].Burst != 2<<20 || got[qos.BPSWrite].Length != 3*time.Second {
+	if got := o.Limits.Limits(); got[qos.IOPSTotal].Rate != 0 || got[qos.BPSWrite].Burst != 2<<20 || got[qos.BPSWrite].Length != 3*time.Second {
 		t.Errorf("live limits: %v", got)
 	}
 	_, err = c.Names.SetLimits(ctx, message(&atollv1.SetLimitsRequest{Name: "l", Limits: &atollv1.Limits{Iops: &atollv1.Limit{Rate: 5, Burst: 1}}}))

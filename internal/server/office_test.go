@@ -10,7 +10,8 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/pki"
 )
 
@@ -71,7 +72,7 @@ func TestControllersComeAndGo(t *testing.T) {
 	if got := apis(r.Msg); slices.Contains(got, first.cfg.Listen) || len(got) != 2 {
 		t.Errorf("controllers %v after the first left", got)
 	}
-	if first.home.authority() != nil || slices.Contains(first.session().Process().Roles, controllerRole) {
+	if first.home.Authority() != nil || slices.Contains(first.session().Process().Roles, member.ControllerRole) {
 		t.Error("the first still has what controllers have")
 	}
 	write()
@@ -89,7 +90,7 @@ func TestControllersComeAndGo(t *testing.T) {
 		t.Fatalf("start %s again: %v", addr, err)
 	}
 	defer mustStop(t, first)
-	if first.controls() {
+	if first.membership.Controls() {
 		t.Error("it is a controller again")
 	}
 	dev = open(t, second, "disk1")
@@ -108,13 +109,13 @@ func TestDismissed(t *testing.T) {
 	second := join()
 	third := join()
 	eventually(t, "three full members", func() bool {
-		ms, err := first.office.member().Members(t.Context())
-		return err == nil && len(ms) == 3 && !slices.ContainsFunc(ms, func(m catalog.Member) bool { return m.Learner })
+		ms, err := first.membership.Etcd().Members(t.Context())
+		return err == nil && len(ms) == 3 && !slices.ContainsFunc(ms, func(m kv.Member) bool { return m.Learner })
 	})
-	id := third.home.rec.Member
+	id := third.home.ID()
 	mustStop(t, third)
 	eventually(t, "its end is known", func() bool {
-		return !slices.ContainsFunc(first.otherControllers(), func(a string) bool { return a == third.members.addr() })
+		return !slices.ContainsFunc(first.membership.OtherControllers(), func(a string) bool { return a == third.members.Addr() })
 	})
 	if _, err := client(t, first).Members.RemoveController(t.Context(), message(&atollv1.RemoveControllerRequest{Server: id})); err != nil {
 		t.Fatal(err)
@@ -123,14 +124,14 @@ func TestDismissed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if again.controls() {
+	if again.membership.Controls() {
 		t.Error("it takes itself for a controller")
 	}
 	mustStop(t, again)
-	if _, err := client(t, first).Members.RemoveController(t.Context(), message(&atollv1.RemoveControllerRequest{Server: second.home.rec.Member})); err != nil {
+	if _, err := client(t, first).Members.RemoveController(t.Context(), message(&atollv1.RemoveControllerRequest{Server: second.home.ID()})); err != nil {
 		t.Fatal(err)
 	}
-	_, err = client(t, first).Members.RemoveController(t.Context(), message(&atollv1.RemoveControllerRequest{Server: first.home.rec.Member}))
+	_, err = client(t, first).Members.RemoveController(t.Context(), message(&atollv1.RemoveControllerRequest{Server: first.home.ID()}))
 	if !errors.Is(err, atoll.ErrConflict) {
 		t.Errorf("the last one: %v", err)
 	}
@@ -146,13 +147,13 @@ func TestCertificatesAreRenewed(t *testing.T) {
 	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{renewLook: 50 * time.Millisecond})
 	defer mustStop(t, second)
 	for _, s := range []*Server{first, second} {
-		m := s.home.identity.Member()
+		m := s.home.Identity.Member()
 		req, err := m.Request()
 		if err != nil {
 			t.Fatal(err)
 		}
 		// It has little time left, so it is renewed at once.
-		cert, err := first.home.authority().IssueRequest(req.PEM(), pki.Grant{Member: m.ID(), Roles: m.Roles(), Life: time.Minute}, time.Now())
+		cert, err := first.home.Authority().IssueRequest(req.PEM(), pki.Grant{Member: m.ID(), Roles: m.Roles(), Life: time.Minute}, time.Now())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -160,15 +161,15 @@ func TestCertificatesAreRenewed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := s.home.identity.Replace(short); err != nil {
+		if err := s.home.Identity.Replace(short); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "renewed", func() bool { return time.Until(s.home.identity.Member().Expires()) > 24*time.Hour })
-		saved, err := pki.LoadMember(s.home.path(keysDir))
-		if err != nil || !saved.Expires().Equal(s.home.identity.Member().Expires()) {
+		eventually(t, "renewed", func() bool { return time.Until(s.home.Identity.Member().Expires()) > 24*time.Hour })
+		saved, err := pki.LoadMember(s.home.Path(member.KeysDir))
+		if err != nil || !saved.Expires().Equal(s.home.Identity.Member().Expires()) {
 			t.Errorf("on disk: %v", err)
 		}
-		if got := s.home.identity.Member(); got.ID() != m.ID() || !slices.Equal(got.Roles(), m.Roles()) {
+		if got := s.home.Identity.Member(); got.ID() != m.ID() || !slices.Equal(got.Roles(), m.Roles()) {
 			t.Errorf("renewed as %s %v", got.ID(), got.Roles())
 		}
 	}

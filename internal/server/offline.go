@@ -13,8 +13,9 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/disks"
 	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/node"
+	"github.com/atollstore/atoll/internal/member"
 )
 
 // offlineStart bounds the start of a server for a check.
@@ -39,8 +40,7 @@ func CheckOffline(ctx context.Context, cfg *Config, o Options, names []string, r
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Stop()) }()
-	b := &backend{s: s}
-	media, err := b.allMedia(ctx)
+	media, err := s.volumes.AllMedia(ctx)
 	if err != nil {
 		return err
 	}
@@ -56,17 +56,17 @@ func CheckOffline(ctx context.Context, cfg *Config, o Options, names []string, r
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		r, err := b.check(ctx, m, readAll)
+		r, err := s.control.Check(ctx, m, readAll)
 		each(m.Name, r, err)
-		s.volumes.closeID(ctx, m.ID)
+		s.volumes.CloseID(ctx, m.ID)
 	}
 	return nil
 }
 
 // offlineHome refuses what is not the data of one server that can do by itself.
 func offlineHome(cfg *Config) error {
-	if _, err := os.Stat(filepath.Join(cfg.Data, memberFile)); err != nil {
-		return api.WithHint(fmt.Errorf("data directory %s: no server has kept its data here: %w", cfg.Data, atoll.ErrNotExist), "name the directory that the server runs with: --data DIR")
+	if _, err := os.Stat(filepath.Join(cfg.Data, member.RecordFile)); err != nil {
+		return api.WithHint(fmt.Errorf("data directory %s: contains no server data: %w", cfg.Data, atoll.ErrNotExist), "pass the server's data directory with --data DIR")
 	}
 	fs, err := host.OpenDir(cfg.Data)
 	if err != nil {
@@ -74,72 +74,20 @@ func offlineHome(cfg *Config) error {
 	}
 	lock, err := fs.Lock("lock")
 	if err != nil {
-		return api.WithHint(fmt.Errorf("data directory %s: %w", cfg.Data, err), `a server runs with it; "atoll check" without --data checks a running cluster`)
+		return api.WithHint(fmt.Errorf("data directory %s: %w", cfg.Data, err), `a running server uses it; "atoll check" without --data checks a running cluster`)
 	}
 	if err := lock.Close(); err != nil {
 		return err
 	}
-	_, many := os.Stat(filepath.Join(cfg.Data, etcdDir, "many"))
-	_, keeps := os.Stat(filepath.Join(cfg.Data, etcdDir))
+	_, many := os.Stat(filepath.Join(cfg.Data, member.EtcdDir, "many"))
+	_, keeps := os.Stat(filepath.Join(cfg.Data, member.EtcdDir))
 	if many == nil || keeps != nil || len(cfg.Etcd) > 0 {
-		return api.WithHint(fmt.Errorf("data directory %s: its server cannot run without others of its cluster: %w", cfg.Data, atoll.ErrUnsupported), `start the cluster and use "atoll check" without --data`)
+		return api.WithHint(fmt.Errorf("data directory %s: its server is part of a multi-server cluster and cannot be checked alone: %w", cfg.Data, atoll.ErrUnsupported), `start the cluster and use "atoll check" without --data`)
 	}
 	for _, path := range cfg.disks() {
-		if err := usedDisk(path); err != nil {
+		if err := disks.UsedDisk(path); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// usedDisk refuses a directory that no storage node has used: a check formats
-// nothing.
-func usedDisk(path string) error {
-	_, err := os.Stat(path)
-	if err == nil {
-		var dir *host.Dir
-		if dir, err = host.OpenDir(path); err == nil {
-			_, err = node.ReadIdentity(dir)
-		}
-	} else if os.IsNotExist(err) {
-		err = atoll.ErrNotExist
-	}
-	if errors.Is(err, atoll.ErrNotExist) {
-		return api.WithHint(fmt.Errorf("disk %s: no storage node has kept data there: %w", path, err), "name the directories that the server runs with: --disk DIR for each")
-	}
-	if err != nil {
-		return fmt.Errorf("disk %s: %w", path, err)
-	}
-	return nil
-}
-
-// allMedia lists the volumes that can be opened: live ones, then those in the trash
-// and deleted ones that clones need, whose names tell that.
-func (b *backend) allMedia(ctx context.Context) ([]catalog.Medium, error) {
-	var out []catalog.Medium
-	err := b.s.volumes.eachOf(ctx, "", func(m catalog.Medium) { out = append(out, m) })
-	if err != nil {
-		return nil, err
-	}
-	trash, err := b.s.cat.Trashed(ctx, 0, 0)
-	if err != nil {
-		return nil, err
-	}
-	for _, m := range trash {
-		out = append(out, goneName(m))
-	}
-	for after := atoll.MediumID(0); ; {
-		gone, err := b.s.cat.Deleting(ctx, after, 100)
-		if err != nil {
-			return nil, err
-		}
-		for _, m := range gone {
-			if after = m.ID; m.State == catalog.MediumDetached {
-				out = append(out, goneName(m))
-			}
-		}
-		if len(gone) < 100 {
-			return out, nil
-		}
-	}
 }

@@ -75,7 +75,7 @@ func TestQuota(t *testing.T) {
 	// The other volume of the same user has what this one leaves.
 	quota(&atollv1.SetQuotaRequest{User: "alice", Bytes: 30 * mib})
 	for range 2 { // the second knows what the first has told
-		if err := s.volumes.tallyAll(ctx); err != nil {
+		if err := s.volumes.TallyAll(ctx); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -86,7 +86,7 @@ func TestQuota(t *testing.T) {
 	if _, err := c.Names.ChangeOwner(ctx, message(&atollv1.ChangeOwnerRequest{Path: "a", Owner: "root"})); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.volumes.tallyAll(ctx); err != nil {
+	if err := s.volumes.TallyAll(ctx); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "write after the other volume went to root", func() bool { return b.Write(ctx, nil, data, 50*mib, false) == nil })

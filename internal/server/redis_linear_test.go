@@ -16,6 +16,7 @@ import (
 	"github.com/anishathalye/porcupine"
 	"github.com/redis/go-redis/v9"
 
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
@@ -146,13 +147,13 @@ func TestRedisLinearizable(t *testing.T) {
 	// from reading what is out of date. Writes are fenced whatever the time.
 	h.writes.Store(true)
 	o, _ := hosted(second, "db0")
-	stay, err := second.visitDB(t.Context(), "db0")
+	stay, err := second.volumes.Visit(t.Context(), catalog.KindDB, "db0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	takeOver(t, first, o)
-	stay.tenant.(*db.DB).Abort()
-	stay.leave()
+	stay.Tenant.(*db.DB).Abort()
+	stay.Leave()
 	if err := first.cat.EndSession(t.Context(), second.session().ID()); err != nil {
 		t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // redisClient sends commands as a person types them.
@@ -50,7 +52,7 @@ func TestRedisDoor(t *testing.T) {
 	cfg := testConfig(t, dir)
 	cfg.Redis = "127.0.0.1:0"
 	s := start(t, cfg, Options{})
-	b, ctx := &backend{s}, t.Context()
+	b, ctx := s.control, t.Context()
 	c := dialRedis(t, s)
 	c.want("$-1", "GET greeting")
 	c.want("+OK", "SET greeting hello")
@@ -144,4 +146,31 @@ func TestRelayRedis(t *testing.T) {
 	mustStop(t, second)
 	far.want("11", "GET n") // on the connection that there was
 	far.want(":12", "INCR n")
+}
+
+// A database is in use while a client is connected to it, and no longer.
+func TestDatabaseIsDeletedAfterItsClientLeft(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig(t, testDir(t))
+	cfg.Redis = "127.0.0.1:0"
+	s := start(t, cfg, Options{})
+	defer mustStop(t, s)
+	remove := func() error {
+		_, err := s.control.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "db0"})
+		return err
+	}
+	c := dialRedis(t, s)
+	c.want("+OK", "SET greeting hello")
+	if err := remove(); !errors.Is(err, atoll.ErrBusy) {
+		t.Fatalf("deleted under a client: %v", err)
+	}
+	c.want("hello", "GET greeting")
+	c.want("+OK", "QUIT")
+	if _, err := c.r.ReadByte(); err != io.EOF {
+		t.Fatalf("after QUIT: %v", err)
+	}
+	if err := remove(); err != nil {
+		t.Fatal(err)
+	}
+	dialRedis(t, s).want("$-1", "GET greeting")
 }

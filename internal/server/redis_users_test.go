@@ -32,7 +32,7 @@ func TestRedisUsers(t *testing.T) {
 	cfg.Redis = "0.0.0.0:0"
 	second := start(t, cfg, Options{})
 	for _, u := range []*atollv1.CreateUserRequest{{Name: "alice", Password: "a"}, {Name: "bob", Password: "b"}, {Name: "carol", Password: "c", Admin: true}} {
-		if _, err := (&backend{first}).CreateUser(t.Context(), u); err != nil {
+		if _, err := first.control.CreateUser(t.Context(), u); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -57,9 +57,7 @@ func TestRedisUsers(t *testing.T) {
 	far.want("his", "GET k")
 	far.want("+OK", "FLUSHALL")
 	bob.want("$-1", "GET k")
-	far.want("+OK", "SELECT alice/db0") // its owner decides
-	far.want(denied, "GET k")
-	far.want(denied, "FLUSHDB")
+	far.want(denied, "SELECT alice/db0")
 
 	carol.want("+OK", "AUTH carol c")
 	carol.want("+OK", "CONFIG SET notify-keyspace-events KEA")

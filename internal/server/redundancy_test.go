@@ -70,21 +70,21 @@ func same(t *testing.T, dev nbd.Device, n int, seed uint64) {
 // recode has everything of a volume brought into the form of its policy now.
 func recode(t *testing.T, s *Server, name string) {
 	t.Helper()
-	rec, err := s.volumes.find(t.Context(), name)
+	rec, err := s.volumes.Find(t.Context(), name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	o, err := s.volumes.acquire(t.Context(), rec)
+	o, err := s.volumes.Acquire(t.Context(), rec)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer s.volumes.release(o)
-	if err := errors.Join(o.vol.Flush(t.Context()), o.medium.Roll(t.Context(), catalog.Hot), o.vol.Checkpoint(t.Context()), o.medium.Roll(t.Context(), catalog.Bulk)); err != nil {
+	defer s.volumes.Put(o)
+	if err := errors.Join(o.Volume.Flush(t.Context()), o.Medium.Roll(t.Context(), catalog.Hot), o.Volume.Checkpoint(t.Context()), o.Medium.Roll(t.Context(), catalog.Bulk)); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "brought into form", func() bool {
-		o.vol.Reclaim()
-		return !o.recoding()
+		o.Volume.Reclaim()
+		return !o.Recoding()
 	})
 }
 
@@ -106,8 +106,8 @@ func (s *Server) raw(t *testing.T, id atoll.MediumID) (sum int64) {
 func TestCodedVolume(t *testing.T) {
 	s := codedServer(t, 6)
 	defer mustStop(t, s)
-	b := &backend{s: s}
-	eventually(t, "nodes up", func() bool { return b.activeNodes() == 6 })
+	b := s.control
+	eventually(t, "nodes up", func() bool { return b.ActiveNodes() == 6 })
 	const size = 96
 	v, err := b.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "cold", SizeBytes: size << 20, Redundancy: "ec=4+2"})
 	if err != nil || v.Redundancy != "ec=4+2" || v.Replicas != 3 {
@@ -117,7 +117,7 @@ func TestCodedVolume(t *testing.T) {
 	defer s.volumes.Release(dev)
 	noise(t, dev, size, 1)
 	recode(t, s, "cold")
-	rec, err := s.volumes.find(t.Context(), "cold")
+	rec, err := s.volumes.Find(t.Context(), "cold")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -166,7 +166,7 @@ func TestCodedVolume(t *testing.T) {
 func TestRedundancyRefusals(t *testing.T) {
 	s := codedServer(t, 3)
 	defer mustStop(t, s)
-	b := &backend{s: s}
+	b := s.control
 	for text, say := range map[string]string{
 		"ec=4+2": "needs 6 nodes", "ec=2": "as in 4+2", "ec=0+1": "as in 4+2", "replicas=9": "want replicas=N", "raid5": "want replicas=N", "ec=2+1 ": "as in 4+2",
 	} {
@@ -191,8 +191,8 @@ func TestCodedSpeed(t *testing.T) {
 	n := *speed
 	s := codedServer(t, 6)
 	defer mustStop(t, s)
-	b := &backend{s: s}
-	eventually(t, "nodes up", func() bool { return b.activeNodes() == 6 })
+	b := s.control
+	eventually(t, "nodes up", func() bool { return b.ActiveNodes() == 6 })
 	if _, err := b.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "v", SizeBytes: int64(n) << 20, Replicas: 3}); err != nil {
 		t.Fatal(err)
 	}
@@ -203,12 +203,12 @@ func TestCodedSpeed(t *testing.T) {
 	}
 	reads := func(what string) {
 		s.volumes.Release(dev) // with what it has in memory
-		rec, err := s.volumes.find(t.Context(), "v")
+		rec, err := s.volumes.Find(t.Context(), "v")
 		if err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "closed", func() bool { return s.volumes.closeID(t.Context(), rec.ID) })
-		s.volumes.cache = volume.NewCache(16 << 20)
+		eventually(t, "closed", func() bool { return s.volumes.CloseID(t.Context(), rec.ID) })
+		s.volumes.Cache = volume.NewCache(16 << 20)
 		dev = open(t, s, "v")
 		p := make([]byte, 1<<20)
 		begun := time.Now()

@@ -25,7 +25,7 @@ func needFUSE(t *testing.T) {
 
 func makeFiles(t *testing.T, s *Server, name string) {
 	t.Helper()
-	if _, err := (&backend{s: s}).CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs"}); err != nil {
+	if _, err := s.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs"}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -44,7 +44,7 @@ func mountPoint(t *testing.T) string {
 
 func mountFiles(t *testing.T, s *Server, name, path, dir string) string {
 	t.Helper()
-	if _, err := (&backend{s: s}).MountFiles(t.Context(), &atollv1.MountRequest{Name: name, Path: path, Dir: dir}); err != nil {
+	if _, err := s.control.MountFiles(t.Context(), &atollv1.MountRequest{Name: name, Path: path, Dir: dir}); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -52,7 +52,7 @@ func mountFiles(t *testing.T, s *Server, name, path, dir string) string {
 
 func unmountFiles(t *testing.T, s *Server, dir string) {
 	t.Helper()
-	if _, err := (&backend{s: s}).UnmountFiles(t.Context(), &atollv1.UnmountRequest{Dir: dir, Force: true}); err != nil {
+	if _, err := s.control.UnmountFiles(t.Context(), &atollv1.UnmountRequest{Dir: dir, Force: true}); err != nil {
 		t.Fatal(err)
 	}
 	if name, _ := fuse.Found(dir, time.Second); name != "" {
@@ -123,7 +123,7 @@ func TestMountMadeAgain(t *testing.T) {
 	if err := os.Symlink(below, dir); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (&backend{s: s}).MountFiles(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: dir, Flags: "noexec"}); err != nil {
+	if _, err := s.control.MountFiles(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: dir, Flags: "noexec"}); err != nil {
 		t.Fatal(err)
 	}
 	file := filepath.Join(dir, "f")
@@ -141,7 +141,7 @@ func TestMountMadeAgain(t *testing.T) {
 	}
 	stop := knock(t, dir)
 	defer stop()
-	if _, err := (&backend{s: s}).RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "photos@monday"}); err != nil {
+	if _, err := s.control.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "photos@monday"}); err != nil {
 		t.Fatal(err)
 	}
 	shows(t, dir, "f", "monday")
@@ -173,7 +173,7 @@ func TestMountThatStaysAway(t *testing.T) {
 	dir := mountPoint(t)
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
-	b := &backend{s: s}
+	b := s.control
 	makeFiles(t, s, "photos")
 	backup(t, client(t, s), "empty", "photos")
 	if err := files.At(client(t, s).Do, "photos").Mkdir(t.Context(), "2024", files.Attrs{}, false); err != nil {

@@ -20,7 +20,7 @@ import (
 // returns. Bob has one in the trash that was at the same path, removed later.
 func people(t *testing.T, s *Server) (trashID string) {
 	t.Helper()
-	b, ctx := &backend{s: s}, t.Context()
+	b, ctx := s.control, t.Context()
 	do := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -52,7 +52,7 @@ func TestRights(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
 	id := people(t, s)
-	b, yes, text := &backend{s: s}, true, "x"
+	b, yes, text := s.control, true, "x"
 	cases := []struct {
 		owner, other bool
 		request      proto.Message
@@ -151,6 +151,8 @@ func TestRights(t *testing.T) {
 		{false, false, &atollv1.HoldGroupRequest{}},
 		{false, false, &atollv1.RecoverVolumeRequest{Name: "disk"}},
 		{false, false, &atollv1.MoveVolumeRequest{Name: "disk"}},
+		{true, false, &atollv1.AttachVolumeRequest{Name: "disk"}},
+		{true, false, &atollv1.FenceVolumeRequest{Name: "disk"}},
 		{false, false, &atollv1.SettleGroupRequest{}},
 		{false, false, &atollv1.MountRequest{Name: "disk"}}, // on the server's machine
 		{false, false, &atollv1.UnmountRequest{}},
@@ -199,10 +201,10 @@ func TestLogin(t *testing.T) {
 		_, err := c.Cluster.GetStatus(ctx, message(&atollv1.GetStatusRequest{}))
 		return err
 	}
-	alice := as(api.Credential{User: "alice", Password: "a", Token: s.home.token}) // the user counts
+	alice := as(api.Credential{User: "alice", Password: "a", Token: s.home.Token}) // the user counts
 	bob, carol := as(api.Credential{User: "bob", Password: "b"}), as(api.Credential{User: "carol", Password: "c"})
 	for cred, may := range map[api.Credential]bool{
-		{}: false, {Token: s.home.token}: true, {Token: "x"}: false, {User: "alice", Password: "b", Token: s.home.token}: false,
+		{}: false, {Token: s.home.Token}: true, {Token: "x"}: false, {User: "alice", Password: "b", Token: s.home.Token}: false,
 		{User: "alice"}: false, {User: "open"}: false, {User: "nobody", Password: "x"}: false, {User: "root"}: false, {User: "root", Password: "root_password"}: false,
 		{User: "bob", Password: "b"}: true,
 	} {
@@ -289,5 +291,25 @@ func TestLogin(t *testing.T) {
 	}
 	if _, err := carol.Volumes.DeleteVolume(ctx, message(&atollv1.DeleteVolumeRequest{Name: "disk"})); err != nil {
 		t.Error(err)
+	}
+}
+
+// The owner of a volume does not learn the names of other users' clones of it.
+func TestOthersClonesAreHidden(t *testing.T) {
+	t.Parallel()
+	s := start(t, testConfig(t, testDir(t)), Options{})
+	b, ctx := s.control, t.Context()
+	ok := succeeds(t)
+	ok(b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "disk", SizeBytes: 1 << 20, Owner: "alice"}))
+	ok(b.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"disk"}, Name: "one"}))
+	for _, user := range []string{"alice", "bob"} {
+		ok(b.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "disk@one", Name: "of-" + user, Owner: user}))
+	}
+	list, err := b.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "disk"})
+	if err != nil || len(list.Versions) != 1 || len(list.Versions[0].Children) != 2 {
+		t.Fatalf("root sees %v, %v", list, err)
+	}
+	if err := b.Conceal(ctx, api.Caller{Name: "alice"}, list); err != nil || !slices.Equal(list.Versions[0].Children, []string{"of-alice"}) {
+		t.Errorf("alice sees %v, %v", list, err)
 	}
 }

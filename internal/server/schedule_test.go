@@ -2,61 +2,14 @@ package server
 
 import (
 	"errors"
-	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/maintenance"
 )
-
-func TestParseSchedule(t *testing.T) {
-	for text, want := range map[string]string{
-		"":                                   "",
-		"hourly=24,daily=7":                  "hourly=24 daily=7",
-		" weekly=4, monthly=12 ,yearly=1":    "weekly=4 monthly=12 yearly=1",
-		"every=15m:8,every=1h30m:2,hourly=1": "every-15m=8 every-1h30m=2 hourly=1",
-	} {
-		rules, err := parseSchedule(text)
-		var got []string
-		for _, r := range rules {
-			got = append(got, fmt.Sprintf("%s=%d", r.name, r.keep))
-		}
-		if err != nil || strings.Join(got, " ") != want {
-			t.Errorf("%q: %v %v", text, got, err)
-		}
-	}
-	for _, bad := range []string{"hourly", "hourly=0", "hourly=x", "hourly=99999", "dayly=3", "every=15m", "every=15m:0", "every=10s:3", "every=1500ms:3", "hourly=1,hourly=2", "hourly=1,,daily=1"} {
-		_, err := parseSchedule(bad)
-		want(t, err, atoll.ErrInvalid)
-		if api.Hint(err) == "" {
-			t.Errorf("%q: no hint", bad)
-		}
-	}
-}
-
-// Periods begin where people expect them to.
-func TestPeriods(t *testing.T) {
-	now := time.Date(2026, 3, 12, 15, 47, 21, 9, time.FixedZone("x", 3600)) // a Thursday, 14:47 UTC
-	for text, want := range map[string]string{
-		"hourly=1": "2026-03-12 14:00:00", "daily=1": "2026-03-12 00:00:00", "weekly=1": "2026-03-09 00:00:00",
-		"monthly=1": "2026-03-01 00:00:00", "yearly=1": "2026-01-01 00:00:00", "every=15m:1": "2026-03-12 14:45:00",
-	} {
-		rules, err := parseSchedule(text)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := rules[0].period(now).Format(time.DateTime); got != want {
-			t.Errorf("%s: %s, want %s", text, got, want)
-		}
-	}
-	if r := (rule{name: "weekly"}); r.period(time.Date(2026, 3, 15, 23, 0, 0, 0, time.UTC)).Day() != 9 {
-		t.Error("Sunday is not the last day of the week")
-	}
-}
 
 // A schedule makes versions at the beginnings of periods and keeps as many as it
 // says, whatever the volume does, and only its own.
@@ -64,7 +17,7 @@ func TestSchedule(t *testing.T) {
 	t.Parallel()
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
-	b := &backend{s: s}
+	b := s.control
 	ctx := t.Context()
 	create(t, s, "disk1", "")
 	mine := backup(t, client(t, s), "mine", "disk1")[0]
@@ -83,10 +36,10 @@ func TestSchedule(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return slices.DeleteFunc(l.Versions, func(v *atollv1.Version) bool { return v.Properties[propMadeBy] == "" })
+		return slices.DeleteFunc(l.Versions, func(v *atollv1.Version) bool { return v.Properties[maintenance.PropMadeBy] == "" })
 	}
 	eventually(t, "the first scheduled version", func() bool { return len(count()) == 1 })
-	if by := count()[0].Properties[propMadeBy]; by != "hourly,daily" {
+	if by := count()[0].Properties[maintenance.PropMadeBy]; by != "hourly,daily" {
 		t.Errorf("made by %s", by)
 	}
 	eventually(t, "it is noted", func() bool {
@@ -96,14 +49,14 @@ func TestSchedule(t *testing.T) {
 	day := time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, 1)
 	for hour := range 30 {
 		for range 2 { // the second time nothing is due
-			if err := b.runSchedules(ctx, day.Add(time.Duration(hour)*time.Hour+time.Minute)); err != nil {
+			if err := s.worker.RunSchedules(ctx, day.Add(time.Duration(hour)*time.Hour+time.Minute)); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 	var made []string
 	for _, v := range count() {
-		made = append(made, v.Properties[propMadeBy])
+		made = append(made, v.Properties[maintenance.PropMadeBy])
 	}
 	if !slices.Equal(made, []string{"hourly,daily", "hourly,daily", "hourly", "hourly", "hourly"}) {
 		t.Errorf("kept %v", made)
@@ -113,7 +66,7 @@ func TestSchedule(t *testing.T) {
 	}
 	// The clock is set back by a day, and an hour later it goes on.
 	newest := count()[4].Number
-	if err := errors.Join(b.rewindSchedules(ctx, day.Add(time.Hour)), b.runSchedules(ctx, day.Add(2*time.Hour))); err != nil {
+	if err := errors.Join(s.worker.RewindSchedules(ctx, day.Add(time.Hour)), s.worker.RunSchedules(ctx, day.Add(2*time.Hour))); err != nil {
 		t.Fatal(err)
 	}
 	if n := count()[4].Number; n != newest+1 {
@@ -122,7 +75,7 @@ func TestSchedule(t *testing.T) {
 	if _, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "disk1", Now: true}); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.runSchedules(ctx, day.AddDate(0, 0, 3)); err != nil {
+	if err := s.worker.RunSchedules(ctx, day.AddDate(0, 0, 3)); err != nil {
 		t.Error(err)
 	}
 	if left, err := s.cat.Schedules(ctx); err != nil || len(left) != 0 {

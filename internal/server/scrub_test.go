@@ -16,8 +16,8 @@ func TestScrubRepairs(t *testing.T) {
 	t.Parallel()
 	s := healing(t, "--scrub-every", "100ms", "--scrub-rate", "1G")
 	defer mustStop(t, s)
-	b := &backend{s: s}
-	eventually(t, "nodes up", func() bool { return b.activeNodes() == 5 })
+	b := s.control
+	eventually(t, "nodes up", func() bool { return b.ActiveNodes() == 5 })
 	for name, kept := range map[string]string{"plain": "replicas=3", "cold": "ec=2+1"} {
 		if _, err := b.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 16 << 20, Redundancy: kept}); err != nil {
 			t.Fatal(err)
@@ -70,7 +70,7 @@ func TestSlowNodeIsTold(t *testing.T) {
 	t.Parallel()
 	s := healing(t)
 	defer mustStop(t, s)
-	b := &backend{s: s}
+	b := s.control
 	stop := loaded(t, s)
 	defer stop()
 	if _, err := b.Inject(t.Context(), 2, "slow", 200*time.Millisecond); err != nil {

@@ -20,6 +20,8 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	filesfront "github.com/atollstore/atoll/internal/frontend/files"
+	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/pki"
 )
 
@@ -59,7 +61,7 @@ func watched(t *testing.T) (*Server, *logged) {
 func TestStrangers(t *testing.T) {
 	t.Parallel()
 	s, log := watched(t)
-	own := s.home.authority()
+	own := s.home.Authority()
 	other, err := pki.NewCA(own.Cluster(), time.Now()) // it claims to be this cluster's
 	if err != nil {
 		t.Fatal(err)
@@ -94,10 +96,10 @@ func TestStrangers(t *testing.T) {
 		{"renewed while a clock was ahead", member(own, time.Now().Add(pki.MemberLife), "node").ClientTLS(""), true},
 		{"a server", member(own, time.Now(), "node").ClientTLS(""), true},
 	} {
-		for _, proto := range []string{protoWire, protoEtcd, protoFiles} {
+		for _, proto := range []string{listen.ProtoWire, listen.ProtoEtcd, filesfront.ALPN} {
 			conf := who.conf.Clone()
 			conf.InsecureSkipVerify, conf.VerifyConnection, conf.NextProtos = true, nil, []string{proto}
-			if got := greeted(t, s.members.addr(), conf); got != who.ok {
+			if got := greeted(t, s.members.Addr(), conf); got != who.ok {
 				t.Errorf("%s at the port of members (%s): let in %v", who.name, proto, got)
 			}
 		}
@@ -171,7 +173,7 @@ func TestTokenRace(t *testing.T) {
 	if in != 1 {
 		t.Errorf("one token admitted %d servers", in)
 	}
-	for what, secret := range map[string]string{"token": string(tok.Secret), "credential": s.home.token[72:]} {
+	for what, secret := range map[string]string{"token": string(tok.Secret), "credential": s.home.Token[72:]} {
 		if strings.Contains(log.String(), secret) {
 			t.Errorf("the log shows the secret of the %s", what)
 		}
@@ -232,7 +234,7 @@ func filesIn(t *testing.T, dir string) (out []string) {
 func TestRudeClients(t *testing.T) {
 	t.Parallel()
 	s, _ := watched(t)
-	for _, addr := range []string{s.cfg.Listen, s.members.addr()} {
+	for _, addr := range []string{s.cfg.Listen, s.members.Addr()} {
 		for range 300 {
 			c, err := net.Dial("tcp", addr)
 			if err != nil {
@@ -251,7 +253,7 @@ func TestRudeClients(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	c := dialAPI(t, s.cfg.Listen, s.home.token)
+	c := dialAPI(t, s.cfg.Listen, s.home.Token)
 	eventually(t, "an honest client is served", func() bool {
 		_, err := c.Cluster.GetStatus(ctx, message(&atollv1.GetStatusRequest{}))
 		return err == nil
@@ -284,24 +286,24 @@ func TestRudeClients(t *testing.T) {
 func TestCrowd(t *testing.T) {
 	t.Parallel()
 	s, _ := watched(t)
-	m, err := s.home.authority().IssueMember(pki.Grant{Member: "guest", Roles: []string{"node"}}, time.Now())
+	m, err := s.home.Authority().IssueMember(pki.Grant{Member: "guest", Roles: []string{"node"}}, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
 	conf := pki.NewIdentity(m, nil).ClientTLS("")
-	conf.NextProtos = []string{protoEtcd}
-	peers := portAfter(s.cfg.Listen, 2)
+	conf.NextProtos = []string{listen.ProtoEtcd}
+	peers := listen.PortAfter(s.cfg.Listen, 2)
 	for range 300 { // tunnels to the catalog, which stay open
-		c, err := tls.Dial("tcp", s.members.addr(), conf)
+		c, err := tls.Dial("tcp", s.members.Addr(), conf)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer c.Close()
 	}
-	if !greeted(t, s.members.addr(), conf) {
+	if !greeted(t, s.members.Addr(), conf) {
 		t.Error("a server is refused because many others are connected")
 	}
-	for _, addr := range []string{s.members.addr(), peers, s.cfg.Listen} {
+	for _, addr := range []string{s.members.Addr(), peers, s.cfg.Listen} {
 		for range 1100 {
 			c, err := net.Dial("tcp", addr)
 			if err != nil {

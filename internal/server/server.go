@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"os"
-	"runtime/debug"
 	"strings"
 	"sync"
 	"time"
@@ -18,15 +16,26 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/controller"
-	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/frontend"
+	filesfront "github.com/atollstore/atoll/internal/frontend/files"
+	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
+	redisfront "github.com/atollstore/atoll/internal/frontend/redis"
 	"github.com/atollstore/atoll/internal/heal"
+	"github.com/atollstore/atoll/internal/health"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/maintenance"
+	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
-	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/node"
 	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/stream"
 	"github.com/atollstore/atoll/internal/wire"
 )
@@ -43,6 +52,7 @@ type Options struct {
 	// For tests.
 	renewLook  time.Duration // 0: an hour
 	weighEvery time.Duration // 0: the constant
+	etcdQuota  int64         // of the embedded etcd; 0: its default
 	level      int           // newest format level; 0: catalog.Level
 }
 
@@ -55,39 +65,39 @@ type Server struct {
 	opts    Options
 	log     *slog.Logger
 	reg     *prometheus.Registry
+	memory  *budget.Pool
 	metrics metrics
-	home    *home
+	home    *member.Home
 	took    Took
 	started time.Time
 
-	office  *office // how the catalog is reached
-	events  *eventLog
-	cat     *catalog.Catalog
-	cluster catalog.Cluster
-	nodes   *stream.Nodes
-	peers   *wire.Peers
-	members *memberListener
-	users   *qos.Background // what users wait for, and what is left for other work
-	wire    *wire.Server
-	disks   *diskSet
-	volumes *volumeSet
-	// followers are what clients of NBD have.
-	followers *followers
-	files     *fileMounts
-	logins    *logins
-	tasks     *taskSet
-	nbd       *nbd.Server
+	self       *member.Config
+	membership *member.Membership
+	neighbours *member.Peers
+	events     *health.EventLog
+	cat        *catalog.Catalog
+	cluster    catalog.Cluster
+	nodes      *stream.Nodes
+	members    *listen.Members
+	users      *qos.Background // what users wait for, and what is left for other work
+	disks      *disks.Set
+	volumes    *mediaset.Set
+	router     *route.Router
+	logins     *auth.Service
+	monitor    *health.Monitor
+	worker     *maintenance.Worker
+	control    *control
 
-	neighbours *neighbours
+	frontends []frontend.Frontend
+	drainers  []frontend.Drainer // of those that have started
+	env       *frontend.Env
+	routes    []api.Mount // of the frontends
+	nbd       *nbdfront.Frontend
+	redis     *redisfront.Frontend
+	files     *filesfront.Mounts
 
-	groups    *groupSet
-	keys      volumeKeys
-	nbdUsers  bool // clients of NBD on TCP must be users or have keys
-	nbdTLS    bool // and must use TLS
-	nbdAddr   string
-	apiAddr   string
-	https     []*http.Server
-	redisAddr string
+	apiAddr string
+	https   []*http.Server
 
 	cancel   context.CancelFunc // ends the background work
 	stopping chan struct{}      // closed when Stop begins
@@ -99,9 +109,6 @@ type Server struct {
 		sync.Mutex
 		session *catalog.Session
 		stopped bool
-		// What the leader counted in the trash.
-		trash, trashBytes int64
-		trashKnown        bool
 	}
 }
 
@@ -112,9 +119,6 @@ type metrics struct {
 	wire    *wire.Metrics
 	stream  *stream.Metrics
 	medium  *medium.Metrics
-	volume  *volume.Metrics
-	nbd     *nbd.Metrics
-	ops     *opTimes
 
 	controller *controller.Metrics
 	heal       *heal.Metrics
@@ -125,10 +129,9 @@ type metrics struct {
 func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 	o.Faults = o.Faults || o.Demo
 	s = newServer(cfg, o)
-	heap := heapLimit(cfg.Memory) - host.UseHugePages(min(cfg.Memory/16, hugeMost))
-	debug.SetMemoryLimit(heap)
 	bg, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
+	s.wg.Go(func() { s.memory.Run(bg) })
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, s.Stop())
@@ -136,7 +139,7 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 		}
 	}()
 	steps := []func(context.Context, context.Context) error{
-		s.openHome, s.checkPorts, s.openCatalog, s.openMembers, s.openSession, s.openDisks, s.startController, s.openVolumes, s.startHealer, s.serveNBD, s.serveRedis, s.serveAPI, s.startMounts,
+		s.openHome, s.checkPorts, s.openCatalog, s.openMembers, s.openSession, s.openDisks, s.startController, s.openVolumes, s.startHealer, s.guardCatalog, s.startFrontends, s.serveAPI,
 	}
 	if o.offline {
 		steps = []func(context.Context, context.Context) error{s.openHome, s.openCatalog, s.openMembers, s.openSession, s.openDisks, s.openVolumes}
@@ -148,19 +151,21 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 	}
 	s.wg.Go(func() { s.watchSession(bg) })
 	if !o.offline {
-		s.wg.Go(func() { s.heedRevoked(bg) })
+		s.wg.Go(func() { s.membership.HeedRevoked(bg) })
 	}
-	s.wg.Go(func() { tendMemory(bg, s.volumes.cache, s.volumes.databases, heap) })
 	if !o.Demo && !o.offline {
-		s.wg.Go(func() { s.keepIdentity(bg) })
+		s.wg.Go(func() { s.membership.KeepIdentity(bg) })
 	}
 	if !o.Demo && !o.offline && len(cfg.Etcd) == 0 {
-		s.wg.Go(func() { s.learn(bg) })
-		s.wg.Go(func() { s.promote(bg) })
+		s.wg.Go(func() { s.membership.Learn(bg) })
+		s.wg.Go(func() { s.membership.Promote(bg) })
 	}
-	s.wg.Go(func() { s.events.run(bg, s) })
+	s.wg.Go(func() { s.events.Run(bg, s.cat) })
+	if !o.offline {
+		s.onStop(s.monitor.Start(bg))
+	}
 	s.took.All = time.Since(s.started)
-	s.log.Info("server ready", "took", s.took.All, "cluster", s.cluster.ID, "api", s.apiAddr, "nbd", s.nbdAddr, "redis", s.redisAddr)
+	s.log.Info("server ready", "took", s.took.All, "cluster", s.cluster.ID, "api", s.apiAddr, "nbd", s.NBDAddr(), "redis", s.RedisAddr())
 	return s, nil
 }
 
@@ -169,10 +174,10 @@ func newServer(cfg *Config, o Options) *Server {
 	o.level = cmp.Or(o.level, catalog.Level)
 	s := &Server{
 		cfg: cfg, opts: o, log: o.Log, reg: prometheus.NewRegistry(), users: qos.NewBackground(), started: time.Now(), failed: make(chan error, 8),
-		stopping: make(chan struct{}), cancel: func() {}, office: newOffice(), events: newEventLog(),
+		stopping: make(chan struct{}), cancel: func() {}, self: cfg.memberConfig(), memory: budget.New(cfg.Memory),
 	}
 	s.newMetrics()
-	s.logins, s.tasks, s.neighbours, s.groups = newLogins(), newTaskSet(), newNeighbours(s), newGroupSet()
+	s.events = health.NewEventLog(health.EventOptions{Session: s.session, Leads: s.leads, Host: cfg.Host, Offline: o.offline, Log: s.log})
 	return s
 }
 
@@ -181,10 +186,11 @@ func (s *Server) newMetrics() {
 	info := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "atoll_build_info", Help: "Always 1; the version is the label."}, []string{"version"})
 	info.WithLabelValues(s.opts.Version).Set(1)
 	s.reg.MustRegister(info)
+	s.memory.Register(s.reg)
 	s.metrics = metrics{
 		catalog: catalog.NewMetrics(s.reg), node: node.NewMetrics(s.reg), wire: wire.NewMetrics(s.reg), stream: stream.NewMetrics(s.reg),
-		medium: medium.NewMetrics(s.reg), volume: volume.NewMetrics(s.reg), nbd: nbd.NewMetrics(s.reg),
-		controller: controller.NewMetrics(s.reg), heal: heal.NewMetrics(s.reg), ops: newOpTimes(s.reg),
+		medium:     medium.NewMetrics(s.reg),
+		controller: controller.NewMetrics(s.reg), heal: heal.NewMetrics(s.reg),
 	}
 }
 
@@ -201,10 +207,10 @@ func (s *Server) Took() Took { return s.took }
 func (s *Server) APIAddr() string { return s.apiAddr }
 
 // NBDAddr returns the TCP address of NBD, empty for none.
-func (s *Server) NBDAddr() string { return s.nbdAddr }
+func (s *Server) NBDAddr() string { return s.nbd.Addr() }
 
 // Socket returns the path of the API's Unix socket.
-func (s *Server) Socket() string { return s.home.path("api.sock") }
+func (s *Server) Socket() string { return s.home.Path("api.sock") }
 
 // Stop ends everything in order; it returns when nothing runs any more. Volumes
 // are checkpointed and released, so that the next start is quick.
@@ -217,10 +223,12 @@ func (s *Server) Stop() error {
 		return nil
 	}
 	close(s.stopping)
-	if s.files != nil { // mounts end in good order while their file systems are here
-		_ = s.files.stop()
+	for _, d := range s.drainers {
+		d.Drain()
 	}
-	s.leaveAll()
+	if s.router != nil && !s.opts.offline && !s.opts.Demo {
+		s.router.LeaveAll()
+	}
 	var errs []error
 	for i := len(s.closes) - 1; i >= 0; i-- {
 		if err := s.closes[i](); err != nil {
@@ -234,147 +242,33 @@ func (s *Server) Stop() error {
 }
 
 func (s *Server) openHome(ctx, _ context.Context) error {
-	h, err := openHome(ctx, s.cfg)
+	h, err := member.OpenHome(ctx, s.self)
 	if err != nil {
 		return err
 	}
-	s.home = h
-	s.onStop(h.close)
-	s.doubtClock()
+	s.home, s.cfg.added = h, h.AddedDisks()
+	s.onStop(h.Close)
+	s.newMembership()
+	s.onStop(s.membership.WithdrawJoin)
+	s.membership.DoubtClock()
 	return nil
 }
 
 // openCatalog starts or reaches etcd and loads the catalog.
-func (s *Server) openCatalog(ctx, _ context.Context) (err error) {
+func (s *Server) openCatalog(ctx, _ context.Context) error {
 	start := time.Now()
-	kv, err := s.reachCatalog(ctx)
-	if err != nil {
+	s.onStop(s.membership.CloseCatalog)
+	if err := s.membership.OpenCatalog(ctx); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	cat, err := s.loadCatalog(ctx, kv)
-	if err != nil {
-		return err
-	}
-	s.cat = cat
-	s.onStop(cat.Close)
-	if s.home.rec.Served && cat.State().Cluster.ID.IsZero() {
-		return api.WithHint(fmt.Errorf("the catalog is empty; it held the records of all volumes and nodes of cluster %v: %w", s.home.rec.Cluster, atoll.ErrNotExist),
-			`"atoll cluster restore" fills it from a backup; see whether the server's settings name the right etcd`)
-	}
-	s.cluster, err = cat.Init(ctx, catalog.Cluster{ID: s.home.rec.Cluster, Created: s.home.rec.Created, Level: s.opts.level})
-	if err == nil {
-		err = catalog.CheckLevel(s.cluster, s.opts.level)
-	}
-	if err != nil {
-		return err
-	}
-	if s.cluster.ID != s.home.rec.Cluster {
-		return fmt.Errorf("the catalog is of cluster %v, the data directory %s of cluster %v: %w", s.cluster.ID, s.cfg.Data, s.home.rec.Cluster, atoll.ErrIdentity)
-	}
+	s.cat, s.cluster = s.membership.Catalog()
 	s.took.Catalog = time.Since(start)
-	if !s.home.rec.Served && !s.opts.offline {
-		return s.home.change(func(r *memberRecord) { r.Served = true })
-	}
 	return nil
 }
 
-// loadCatalog opens the catalog. A controller that has just joined cannot read
-// it before the others have made it a full member, so that is tried for a while.
-func (s *Server) loadCatalog(ctx context.Context, kv catalog.KV) (*catalog.Catalog, error) {
-	for {
-		cat, err := catalog.OpenWith(ctx, kv, catalog.Options{Log: s.log, Metrics: s.metrics.catalog})
-		if err == nil || s.home.rec.Etcd == "" || s.office.member() == nil {
-			return cat, err
-		}
-		s.log.Info("catalog not readable yet", "err", err)
-		select {
-		case <-time.After(500 * time.Millisecond):
-		case <-ctx.Done():
-			return nil, err
-		}
-	}
-}
-
-// promote makes full members of those controllers that joined and have caught
-// up.
-func (s *Server) promote(ctx context.Context) {
-	t := time.NewTicker(time.Second)
-	defer t.Stop()
-	var told *catalog.EtcdServer
-	for {
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return
-		}
-		etcd := s.office.member()
-		if etcd == nil {
-			continue
-		}
-		if told != etcd {
-			if err := etcd.Announce(ctx); err != nil {
-				s.log.Debug("address of this controller not told", "err", err)
-			} else {
-				told = etcd
-			}
-		}
-		done, err := etcd.PromoteLearners(ctx)
-		if err != nil {
-			s.log.Debug("controllers not looked at", "err", err)
-		}
-		for _, name := range done {
-			s.log.Info("controller promoted", "member", name)
-		}
-	}
-}
-
-// startEtcd starts the embedded etcd member.
-func (s *Server) startEtcd(ctx context.Context) (*catalog.EtcdServer, error) {
-	o := catalog.EtcdOptions{
-		Dir: s.home.path(etcdDir), Name: s.home.rec.Member, ClusterToken: s.home.rec.Cluster.String(),
-		ClientSocket: s.home.socket("etcd.sock"), Log: s.log,
-	}
-	if !s.opts.Demo && !s.opts.offline {
-		o.PeerAddr = s.cfg.reach(portAfter(s.cfg.Listen, 2))
-		o.PeerTLS = catalog.EtcdTLS{
-			Cert: s.home.path(keysDir, "member.crt"), Key: s.home.path(keysDir, "member.key"), CA: s.home.path(keysDir, etcdTrust),
-			ServerName: "localhost",
-		}
-		o.PeerGate, o.PeerSocket = s.home.identity.PeerTLS(), s.home.socket("peer.sock")
-	}
-	if o.PeerAddr != "" {
-		if err := writeFile(o.PeerTLS.CA, s.home.identity.Member().Trusted()); err != nil {
-			return nil, fmt.Errorf("keys of etcd: %w", err)
-		}
-	}
-	if s.home.rec.Etcd != "" {
-		o.InitialCluster, o.Join = parseInitial(s.home.rec.Etcd), true
-	}
-	srv, err := catalog.StartEtcd(ctx, o)
-	if err != nil {
-		return nil, err
-	}
-	s.wg.Go(func() {
-		for err := range srv.Err() {
-			if !srv.Retired() {
-				s.fail(fmt.Errorf("etcd: %w", err))
-			}
-		}
-	})
-	return srv, nil
-}
-
-// parseInitial reads "name=addr,name=addr".
-func parseInitial(text string) map[string]string {
-	out := map[string]string{}
-	for _, part := range strings.Split(text, ",") {
-		if name, addr, ok := strings.Cut(part, "="); ok {
-			out[name] = addr
-		}
-	}
-	return out
+func (s *Server) guardCatalog(_, _ context.Context) error {
+	s.onStop(s.membership.GuardCatalog())
+	return nil
 }
 
 func (s *Server) fail(err error) {
@@ -386,38 +280,29 @@ func (s *Server) fail(err error) {
 
 // openMembers serves other members and reaches them.
 func (s *Server) openMembers(_, bg context.Context) error {
-	socket := ""
-	if s.office.member() != nil {
-		socket = s.home.socket("etcd.sock")
-	}
-	addr := portAfter(s.cfg.Listen, 1)
-	if s.opts.offline {
-		addr = "127.0.0.1:0"
-	}
-	m, err := listenMembers(addr, s.home.identity, socket, s.log)
+	m, err := s.membership.ListenForMembers()
 	if err != nil {
 		return err
 	}
 	s.members = m
-	s.onStop(m.close)
-	id := s.home.identity
-	id.Revoke(revokedIn(s.cat.State()))
+	s.onStop(m.Close)
+	id := s.home.Identity
 	conf := id.ClientTLS("")
-	conf.NextProtos = []string{protoWire}
-	s.peers = wire.NewPeers(wire.PeersOptions{
+	conf.NextProtos = []string{listen.ProtoWire}
+	peers := wire.NewPeers(wire.PeersOptions{
 		Net: host.TCP{}, TLS: conf, Cluster: s.cluster.ID, Conns: 2, Log: s.log, Metrics: s.metrics.wire,
 	})
-	s.onStop(s.peers.Close)
+	s.onStop(peers.Close)
 	s.nodes = stream.NewNodes(stream.NodesOptions{
 		Catalog: s.cat, Log: s.log, Metrics: s.metrics.stream,
-		Dial: func(n catalog.Node) wire.Node { return s.peers.Client(n.Addr, n.ID, n.Incarnation) },
+		Dial: func(n catalog.Node) wire.Node { return peers.Client(n.Addr, n.ID, n.Incarnation) },
 	})
 	s.onStop(s.nodes.Close)
-	s.disks = newDiskSet(s)
-	s.wire = wire.Serve(wire.ServerOptions{
-		Listener: m.wire, Cluster: s.cluster.ID, Lookup: s.disks.lookup, Log: s.log, Metrics: s.metrics.wire,
+	s.newDisks()
+	data := wire.Serve(wire.ServerOptions{
+		Listener: m.Wire, Cluster: s.cluster.ID, Lookup: s.disks.Lookup, Log: s.log, Metrics: s.metrics.wire,
 	})
-	s.onStop(s.wire.Close)
+	s.onStop(data.Close)
 	return nil
 }
 
@@ -431,8 +316,8 @@ func (s *Server) openSession(ctx, _ context.Context) error {
 		return err
 	}
 	self := catalog.Process{
-		Host: name, PID: os.Getpid(), Roles: s.roles(), Member: s.home.rec.Member, Level: s.opts.level, API: s.cfg.reach(s.cfg.Listen), NBD: s.cfg.reach(s.nbdTCP()),
-		Wire: s.cfg.reach(s.members.addr()), Version: s.opts.Version, Started: s.started.UTC(),
+		Host: name, PID: os.Getpid(), Roles: s.membership.Roles(), Member: s.home.ID(), Level: s.opts.level, API: s.self.Reach(s.cfg.Listen), NBD: s.self.Reach(s.nbdTCP()),
+		Wire: s.self.Reach(s.members.Addr()), Version: s.opts.Version, Started: s.started.UTC(), Copies: s.cfg.Replicas,
 	}
 	if s.opts.offline {
 		self.API, self.NBD = "", ""
@@ -445,8 +330,8 @@ func (s *Server) openSession(ctx, _ context.Context) error {
 	first := s.mu.session == nil
 	s.mu.session = sess
 	s.mu.Unlock()
-	if err := writeFile(s.home.path(sessionFile), []byte(sess.ID().String()+"\n")); err != nil {
-		s.log.Warn("session not noted; after a crash the next start waits for its lease", "err", err)
+	if err := host.WriteFile(s.home.Path(member.SessionFile), []byte(sess.ID().String()+"\n")); err != nil {
+		s.log.Warn("session not recorded; after a crash the next start waits for its lease to expire", "err", err)
 	}
 	if first {
 		s.onStop(func() error {
@@ -467,7 +352,7 @@ func (s *Server) openSession(ctx, _ context.Context) error {
 // endOldSession ends what a crash of this server left: whoever holds the lock of
 // the data directory is its successor, so nobody need wait for the old lease.
 func (s *Server) endOldSession(ctx context.Context) error {
-	text, err := os.ReadFile(s.home.path(sessionFile))
+	text, err := os.ReadFile(s.home.Path(member.SessionFile))
 	if err != nil {
 		return nil // the first start, or a clean stop
 	}
@@ -506,17 +391,17 @@ func (s *Server) watchSession(bg context.Context) {
 			return
 		default:
 		}
-		s.log.Warn("session lost; announcing this server anew")
-		s.volumes.dropViews()
+		s.log.Warn("session lost; registering this server again")
+		s.volumes.DropViews()
 		for try := time.Duration(1); ; try = min(2*try, 20) {
 			err := s.openSession(bg, bg)
 			if err == nil {
-				if err = s.disks.register(bg); err == nil {
-					s.volumes.setSession(s.session())
+				if err = s.disks.Register(bg); err == nil {
+					s.volumes.SetSession(s.session())
 					break
 				}
 			}
-			s.log.Warn("announcement refused; trying again", "err", err)
+			s.log.Warn("registration failed; retrying", "err", err)
 			select {
 			case <-s.stopping:
 				return
@@ -532,9 +417,9 @@ func (s *Server) startController(_, bg context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for ctx.Err() == nil {
-			changed, sess := s.office.changed(), s.session()
-			if !s.controls() {
-				if err := s.cat.Abdicate(ctx, sess, controllerRole); err != nil && ctx.Err() == nil {
+			changed, sess := s.membership.RoleChanged(), s.session()
+			if !s.membership.Controls() {
+				if err := s.cat.Abdicate(ctx, sess, member.ControllerRole); err != nil && ctx.Err() == nil {
 					s.log.Debug("office not given up yet", "err", err)
 					select {
 					case <-ctx.Done():
@@ -589,29 +474,20 @@ func (s *Server) openDisks(ctx, bg context.Context) error {
 		return nil
 	}
 	start := time.Now()
-	s.onStop(s.disks.close)
-	if err := s.disks.openAll(ctx, s.cfg.disks()); err != nil {
+	s.onStop(s.disks.Close)
+	if err := s.disks.OpenAll(ctx); err != nil {
 		return err
 	}
-	s.wg.Go(func() { s.disks.report(bg) })
+	s.wg.Go(func() { s.disks.Report(bg) })
 	s.took.Nodes = time.Since(start)
 	return nil
 }
 
-func (s *Server) openVolumes(_, bg context.Context) error {
-	s.volumes, s.followers = newVolumeSet(s), newFollowers(s)
-	volume.RegisterCache(s.reg, s.volumes.cache)
-	s.reg.MustRegister(mediaCollector{s.volumes})
-	s.onStop(s.volumes.close)
-	s.wg.Go(func() { s.volumes.tidy(bg) })
-	s.wg.Go(func() { s.volumes.tally(bg) })
-	s.onStop(s.neighbours.close)
-	s.onStop(s.tasks.close)
-	if !s.opts.offline {
-		s.wg.Go(func() { s.lead(bg, &backend{s: s}) })
-		s.wg.Go(func() { s.tend(bg, &backend{s: s}) })
-		s.wg.Go(func() { s.weigh(bg) })
-		s.wg.Go(func() { s.shed(bg, &backend{s: s}) })
-	}
-	return nil
+// leads reports whether this process is the elected controller.
+func (s *Server) leads() bool {
+	id := s.session().ID()
+	return s.cat.State().Leaders["controller"] == id && s.session().Valid()
 }
+
+// RedisAddr returns the TCP address for clients of Redis, empty for none.
+func (s *Server) RedisAddr() string { return s.redis.Addr() }

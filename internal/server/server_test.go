@@ -17,6 +17,8 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/member"
 )
 
 // A server keeps everything through a clean stop and a new start.
@@ -78,7 +80,7 @@ func TestServerRefusals(t *testing.T) {
 	if err := try(testConfig(t, testDir(t), "--disk", filepath.Join(dir, "disks", "1"))); !errors.Is(err, atoll.ErrIdentity) {
 		t.Errorf("disk of another cluster: %v", err)
 	}
-	path := filepath.Join(dir, memberFile)
+	path := filepath.Join(dir, member.RecordFile)
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -127,19 +129,17 @@ func TestVolumesShareCloseReopen(t *testing.T) {
 	if one != two {
 		t.Error("two users have two devices")
 	}
-	if dev := open(t, s, ""); dev != one {
-		t.Error("the empty name is not the only volume")
-	} else {
-		s.volumes.Release(dev)
+	if info, err := s.volumes.Stat(t.Context(), ""); err != nil || info.Size != one.Size() {
+		t.Errorf("the empty name is not the only volume: %+v, %v", info, err)
 	}
 	fill(t, one, 4, false)
-	o := s.volumes.list()[0]
+	o := s.volumes.Handles()[0]
 	s.volumes.Release(one)
-	if s.volumes.closeIdle(o, 0) {
+	if s.volumes.CloseIdle(o, 0) {
 		t.Error("closed while in use")
 	}
 	s.volumes.Release(two)
-	if s.volumes.closeIdle(o, time.Hour) || !s.volumes.closeIdle(o, 0) || len(s.volumes.list()) != 0 {
+	if s.volumes.CloseIdle(o, time.Hour) || !s.volumes.CloseIdle(o, 0) || len(s.volumes.Handles()) != 0 {
 		t.Error("not closed when idle")
 	}
 
@@ -162,7 +162,7 @@ func TestVolumesShareCloseReopen(t *testing.T) {
 	eventually(t, "serving again", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
-		again, _, err := s.volumes.Open(ctx, "disk1")
+		again, _, err := openExport(ctx, s, "disk1")
 		if err != nil {
 			return false
 		}
@@ -194,16 +194,16 @@ func TestVolumesReopenWhileClosing(t *testing.T) {
 	for round := range 10 {
 		dev := open(t, s, "disk1")
 		put(t, dev, int64(round)<<12, 4096, byte(round+1))
-		o := s.volumes.list()[0]
+		o := s.volumes.Handles()[0]
 		s.volumes.Release(dev)
 		var wg sync.WaitGroup
 		wg.Go(func() {
-			if !s.volumes.closeIdle(o, 0) {
+			if !s.volumes.CloseIdle(o, 0) {
 				t.Log("opened before it was closed")
 			}
 		})
 		if round%2 == 0 {
-			eventually(t, "closing", func() bool { return !s.volumes.has(o.id) })
+			eventually(t, "closing", func() bool { return !s.volumes.Has(o.ID) })
 		}
 		dev = open(t, s, "disk1")
 		for n := range round + 1 {
@@ -220,7 +220,7 @@ func TestVolumesReopenWhileClosing(t *testing.T) {
 func TestVolumeRefusals(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
-	b := &backend{s: s}
+	b := s.control
 	create(t, s, "disk1", "")
 	for _, w := range []struct {
 		r    *atollv1.CreateVolumeRequest
@@ -271,7 +271,7 @@ func TestVolumeURLs(t *testing.T) {
 	s := start(t, testConfig(t, dir, "--nbd", "127.0.0.1:0"), Options{})
 	defer mustStop(t, s)
 	create(t, s, "disk1", "")
-	v, err := (&backend{s: s}).Volume(t.Context(), "disk1", true)
+	v, err := s.control.Volume(t.Context(), "disk1", true)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -288,7 +288,7 @@ func TestVolumeURLs(t *testing.T) {
 func TestCheckRepairs(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{Demo: true})
 	defer mustStop(t, s)
-	b := &backend{s: s}
+	b := s.control
 	create(t, s, "disk1", "writethrough")
 	dev := open(t, s, "disk1")
 	fill(t, dev, 200, false)
@@ -332,15 +332,15 @@ func TestCheckRepairs(t *testing.T) {
 func TestListeners(t *testing.T) {
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	defer mustStop(t, s)
-	plain := dialAPI(t, "http://"+s.APIAddr(), s.home.token)
+	plain := dialAPI(t, "http://"+s.APIAddr(), s.home.Token)
 	if _, err := plain.Volumes.ListVolumes(t.Context(), request(&atollv1.ListVolumesRequest{})); err != nil {
 		t.Errorf("plain: %v", err)
 	}
-	secure := dialAPI(t, "https://"+s.APIAddr(), s.home.token)
+	secure := dialAPI(t, "https://"+s.APIAddr(), s.home.Token)
 	if _, err := secure.Volumes.ListVolumes(t.Context(), request(&atollv1.ListVolumesRequest{})); err != nil {
 		t.Errorf("TLS: %v", err)
 	}
-	for _, credential := range []string{"", "atoll1:" + s.home.identity.Member().CAHash() + ":00"} {
+	for _, credential := range []string{"", "atoll1:" + s.home.Identity.Member().CAHash() + ":00"} {
 		c := dialAPI(t, "http://"+s.APIAddr(), credential)
 		if _, err := c.Volumes.ListVolumes(t.Context(), request(&atollv1.ListVolumesRequest{})); !errors.Is(err, atoll.ErrDenied) {
 			t.Errorf("with credential %q: %v", credential, err)
@@ -359,32 +359,8 @@ func TestListeners(t *testing.T) {
 	if _, err := plain.Volumes.ListVolumes(t.Context(), request(&atollv1.ListVolumesRequest{})); err != nil {
 		t.Errorf("beside a silent connection: %v", err)
 	}
-	refusesStrangers(t, s.members.addr(), protoWire)
-	refusesStrangers(t, s.members.addr(), protoEtcd)
-}
-
-// Beyond loopback the API takes no plain connection.
-func TestMixedListenerTLSOnly(t *testing.T) {
-	s := start(t, testConfig(t, testDir(t)), Options{})
-	defer mustStop(t, s)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	m := newMixedListener(l, s.home.identity.OpenTLS(), false)
-	defer m.Close()
-	c, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	if _, err := c.Write([]byte("GET / HTTP/1.1\r\n\r\n")); err != nil {
-		t.Fatal(err)
-	}
-	_ = c.SetReadDeadline(time.Now().Add(patience))
-	if n, err := c.Read(make([]byte, 1)); err == nil || n > 0 || errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("a plain connection got %d bytes, %v", n, err)
-	}
+	refusesStrangers(t, s.members.Addr(), listen.ProtoWire)
+	refusesStrangers(t, s.members.Addr(), listen.ProtoEtcd)
 }
 
 // The record of a data directory reads back, and damage to it is told.
@@ -392,13 +368,13 @@ func TestHomeDamage(t *testing.T) {
 	dir := testDir(t)
 	s := start(t, testConfig(t, dir), Options{})
 	mustStop(t, s)
-	path := filepath.Join(dir, memberFile)
+	path := filepath.Join(dir, member.RecordFile)
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var rec memberRecord
-	if err := json.Unmarshal(text, &rec); err != nil || rec.Version != memberVersion || rec.Cluster.IsZero() {
+	var rec member.Record
+	if err := json.Unmarshal(text, &rec); err != nil || rec.Version != member.RecordVersion || rec.Cluster.IsZero() {
 		t.Errorf("record %s: %v", text, err)
 	}
 	if err := os.WriteFile(path, text[:len(text)/2], 0o600); err != nil {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/disks"
 )
 
 // A node that hangs inside a server that lives is told of, and so is its return.
@@ -12,7 +13,7 @@ func TestSilentNode(t *testing.T) {
 	t.Parallel()
 	s := start(t, testConfig(t, testDir(t)), Options{Demo: true})
 	defer mustStop(t, s)
-	b := &backend{s: s}
+	b := s.control
 	health := func() string {
 		st, err := b.Status(t.Context())
 		if err != nil {
@@ -28,7 +29,7 @@ func TestSilentNode(t *testing.T) {
 		text := health()
 		return strings.HasPrefix(text, "degraded") && strings.Contains(text, "node 2") && strings.Contains(text, "does not answer")
 	})
-	if n := s.cat.State().Nodes[2]; condition(n) != "silent" || !n.Up || n.Report.Total == 0 || n.State != catalog.NodeActive {
+	if n := s.cat.State().Nodes[2]; disks.Condition(n) != "silent" || !n.Up || n.Report.Total == 0 || n.State != catalog.NodeActive {
 		t.Errorf("node 2 is %+v", n)
 	}
 	if _, err := b.Inject(t.Context(), 2, "revive", 0); err != nil {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/kv"
 )
 
 // stopLimit is how long a stop may take, whatever has broken: systemd loses its
@@ -33,7 +33,7 @@ func TestStopPausedNodes(t *testing.T) {
 				t.Fatal(err)
 			}
 			for id := range w.paused {
-				if _, err := (&backend{s: s}).Inject(t.Context(), atoll.NodeID(id+1), w.fault, 0); err != nil {
+				if _, err := s.control.Inject(t.Context(), atoll.NodeID(id+1), w.fault, 0); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -58,7 +58,7 @@ func TestStopCatalogGone(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			socket := testDir(t) + "/etcd.sock"
-			etcd, err := catalog.StartEtcd(t.Context(), catalog.EtcdOptions{Dir: testDir(t) + "/etcd", Name: "one", ClientSocket: socket, Log: testLog(t)})
+			etcd, err := kv.StartEtcd(t.Context(), kv.EtcdOptions{Dir: testDir(t) + "/etcd", Name: "one", ClientSocket: socket, Log: testLog(t)})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -76,7 +76,7 @@ func TestStopCatalogGone(t *testing.T) {
 			opened := make(chan struct{})
 			go func() {
 				defer close(opened)
-				if dev, _, err := s.volumes.Open(context.Background(), "disk2"); err == nil {
+				if dev, _, err := openExport(context.Background(), s, "disk2"); err == nil {
 					s.volumes.Release(dev)
 				}
 			}()

@@ -41,7 +41,7 @@ func TestStorm(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	b := &backend{s: first}
+	b := first.control
 	list, err := b.Volumes(ctx, "", 1000)
 	if err != nil {
 		t.Fatal(err)
@@ -85,7 +85,7 @@ func (w *stormer) name() string {
 }
 
 func (w *stormer) step(ctx context.Context) (string, error) {
-	b := &backend{s: w.s}
+	b := w.s.control
 	name, other := w.name(), w.name()
 	switch op := w.rng.IntN(12); op {
 	case 0, 1:
@@ -125,7 +125,7 @@ func (w *stormer) write(ctx context.Context, name string) error {
 	if w.rng.IntN(3) == 0 {
 		name += "@last"
 	}
-	dev, _, err := w.s.volumes.Open(ctx, name)
+	dev, _, err := openExport(ctx, w.s, name)
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,8 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/maintenance"
+	"github.com/atollstore/atoll/internal/mediaset"
 )
 
 // keptMedia is the list of deleted media that status shows.
@@ -89,7 +91,7 @@ func TestDeletedParentKeepsWhatClonesNeed(t *testing.T) {
 		kept = keptMedia(t, c)
 		return len(kept) == 1 && slices.Equal(kept[0].Clones, []string{"clone-b"})
 	})
-	eventually(t, "one version left", func() bool { return !s.volumes.has(rec.ID) && versionsOf(t, s, rec) == 1 })
+	eventually(t, "one version left", func() bool { return !s.volumes.Has(rec.ID) && versionsOf(t, s, rec) == 1 })
 	dev = open(t, s, "clone-b")
 	if at(t, dev, 0) != 'b' || at(t, dev, part-4096) != 'b' {
 		t.Error("the clone lost its parent's data")
@@ -100,20 +102,20 @@ func TestDeletedParentKeepsWhatClonesNeed(t *testing.T) {
 }
 
 // opened opens a medium for a look at it, also one that is deleted.
-func opened(t *testing.T, s *Server, rec catalog.Medium, fn func(*openVolume)) {
+func opened(t *testing.T, s *Server, rec catalog.Medium, fn func(*mediaset.Handle)) {
 	t.Helper()
-	o, err := s.volumes.acquire(t.Context(), rec)
+	o, err := s.volumes.Acquire(t.Context(), rec)
 	if err != nil {
 		t.Fatal(err)
 	}
 	fn(o)
-	s.volumes.release(o)
-	s.volumes.closeIdle(o, 0)
+	s.volumes.Put(o)
+	s.volumes.CloseIdle(o, 0)
 }
 
 func versionsOf(t *testing.T, s *Server, rec catalog.Medium) (n int) {
 	rec.Name = "old one"
-	opened(t, s, rec, func(o *openVolume) { n = len(o.vol.Versions()) })
+	opened(t, s, rec, func(o *mediaset.Handle) { n = len(o.Volume.Versions()) })
 	return n
 }
 
@@ -122,15 +124,15 @@ func versionsOf(t *testing.T, s *Server, rec catalog.Medium) (n int) {
 func holds(t *testing.T, s *Server, rec catalog.Medium, versions int, bytes int64) {
 	t.Helper()
 	rec.Name = "old one"
-	opened(t, s, rec, func(o *openVolume) {
-		live := o.medium.Stats().Live
-		if n := len(o.vol.Versions()); n != versions || live < bytes || live > bytes+bytes/4 {
+	opened(t, s, rec, func(o *mediaset.Handle) {
+		live := o.Medium.Stats().Live
+		if n := len(o.Volume.Versions()); n != versions || live < bytes || live > bytes+bytes/4 {
 			t.Errorf("%d versions and %d bytes are live, want %d and %d", n, live, versions, bytes)
 		}
-		if n := o.vol.Stats().MappedBlocks; n != 0 {
+		if n := o.Volume.Stats().MappedBlocks; n != 0 {
 			t.Errorf("the present state still has %d blocks", n)
 		}
-		if err := o.vol.Check(t.Context()); err != nil {
+		if err := o.Volume.Check(t.Context()); err != nil {
 			t.Error(err)
 		}
 	})
@@ -148,36 +150,36 @@ func TestCareForClosedVolumes(t *testing.T) {
 			put(t, dev, off, 4<<20, byte('a'+i))
 		}
 	}
-	o := s.volumes.list()[0]
-	id := o.id
+	o := s.volumes.Handles()[0]
+	id := o.ID
 	s.volumes.Release(dev)
-	if err := o.vol.Checkpoint(t.Context()); err != nil {
+	if err := o.Volume.Checkpoint(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	s.volumes.closeIdle(o, 0)
-	td := newTender(&backend{s: s})
+	s.volumes.CloseIdle(o, 0)
+	td := maintenance.NewTender(s.worker)
 	for range 10 {
-		if err := td.careFor(t.Context(), time.Now(), tight); err != nil {
+		if err := td.CareFor(t.Context(), time.Now(), maintenance.Tight); err != nil {
 			t.Fatal(err)
 		}
-		if !td.cared[id].IsZero() {
+		if !td.Cared[id].IsZero() {
 			break
 		}
 	}
-	if td.cared[id].IsZero() || s.volumes.has(id) {
+	if td.Cared[id].IsZero() || s.volumes.Has(id) {
 		t.Error("not visited, or not closed afterwards")
 	}
 	rec, err := s.cat.Medium(t.Context(), id)
 	if err != nil {
 		t.Fatal(err)
 	}
-	opened(t, s, rec, func(o *openVolume) {
-		if n := len(o.medium.Victims(1)); n > 0 || o.medium.Stats().Taken > 4*atoll.SegmentBlocks*atoll.BlockSize {
-			t.Errorf("%d victims left, %d bytes taken", n, o.medium.Stats().Taken)
+	opened(t, s, rec, func(o *mediaset.Handle) {
+		if n := len(o.Medium.Victims(1)); n > 0 || o.Medium.Stats().Taken > 4*atoll.SegmentBlocks*atoll.BlockSize {
+			t.Errorf("%d victims left, %d bytes taken", n, o.Medium.Stats().Taken)
 		}
 	})
-	before := td.cared[id]
-	if err := td.careFor(t.Context(), time.Now(), tight); err != nil || td.cared[id] != before {
+	before := td.Cared[id]
+	if err := td.CareFor(t.Context(), time.Now(), maintenance.Tight); err != nil || td.Cared[id] != before {
 		t.Errorf("visited again at once, %v", err)
 	}
 }

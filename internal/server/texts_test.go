@@ -39,7 +39,7 @@ func TestTexts(t *testing.T) {
 	_, err = c.Versions.ListVersions(ctx, message(&atollv1.ListVersionsRequest{Name: "disk1@nope"}))
 	says(err, atoll.ErrInvalid, `not its version "nope"`)
 	_, err = c.Versions.DeleteVersion(ctx, message(&atollv1.DeleteVersionRequest{Name: "disk1@cur"}))
-	says(err, atoll.ErrInvalid, "present state")
+	says(err, atoll.ErrInvalid, "current state")
 	_, err = c.Versions.CloneVersion(ctx, message(&atollv1.CloneVersionRequest{Source: "disk1@g1", Name: "disk1"}))
 	says(err, atoll.ErrExist, `"disk1": that name is taken`)
 	if _, err := c.Volumes.DeleteVolume(ctx, message(&atollv1.DeleteVolumeRequest{Name: "disk1"})); err != nil {

@@ -14,8 +14,10 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/service"
 )
 
 // put writes n bytes of one value at off.
@@ -111,11 +113,11 @@ func TestVersions(t *testing.T) {
 		t.Errorf("one: %s", d)
 	}
 
-	view, info, err := s.volumes.Open(ctx, "dir/disk1@one")
+	view, info, err := openExport(ctx, s, "dir/disk1@one")
 	if err != nil || !info.ReadOnly || info.Size != 64<<20 || info.Name != "dir/disk1@one" {
 		t.Fatalf("view %+v %v", info, err)
 	}
-	again, _, err := s.volumes.Open(ctx, fmt.Sprintf("dir/disk1@%d", one.Number))
+	again, _, err := openExport(ctx, s, fmt.Sprintf("dir/disk1@%d", one.Number))
 	if err != nil || again != view {
 		t.Errorf("two users have two devices of one version, %v", err)
 	}
@@ -135,14 +137,14 @@ func TestVersions(t *testing.T) {
 	if err != nil || strings.Join(dirty, " ") != "1:1 1:0 1:1 13:0" {
 		t.Errorf("dirty %v %v", dirty, err)
 	}
-	list, err := s.volumes.List(ctx)
+	list, err := s.volumes.Exports(ctx, func(catalog.Medium) bool { return true })
 	if err != nil || len(list) != 3 || list[1].Name != "dir/disk1@one" || list[2].Name != "dir/disk1@2" || !strings.Contains(list[0].Description, "2 snapshots") {
 		t.Errorf("exports %+v %v", list, err)
 	}
 	if _, err := s.volumes.Stat(ctx, "dir/disk1@one"); err != nil {
 		t.Error(err)
 	}
-	if _, _, err := s.volumes.Open(ctx, "dir/disk1@nine"); !errors.Is(err, atoll.ErrNotExist) {
+	if _, _, err := openExport(ctx, s, "dir/disk1@nine"); !errors.Is(err, atoll.ErrNotExist) {
 		t.Errorf("no such version: %v", err)
 	}
 	changes(t, s, c, one, two)
@@ -155,14 +157,14 @@ func TestVersions(t *testing.T) {
 		t.Error("the view changed with the deletion of its version")
 	}
 	s.volumes.Release(view)
-	if _, _, err := s.volumes.Open(ctx, "dir/disk1@uno"); !errors.Is(err, atoll.ErrNotExist) {
+	if _, _, err := openExport(ctx, s, "dir/disk1@uno"); !errors.Is(err, atoll.ErrNotExist) {
 		t.Errorf("deleted version: %v", err)
 	}
 	if text := get(t, s, "/metrics"); !strings.Contains(text, `atoll_media_op_duration_seconds_count{op="backup",type="volume"}`) ||
 		!strings.Contains(text, `atoll_media_versions{name="dir/disk1",state="visible",type="volume"}`) {
 		t.Error("metrics of versions are missing")
 	}
-	if r, err := (&backend{s: s}).CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: "dir/disk1"}); err != nil || len(r.Problems)+len(r.Unchecked) > 0 {
+	if r, err := s.control.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: "dir/disk1"}); err != nil || len(r.Problems)+len(r.Unchecked) > 0 {
 		t.Errorf("check: %v %v", r, err)
 	}
 }
@@ -279,8 +281,8 @@ func TestClones(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, o := range s.volumes.list() {
-		s.volumes.closeIdle(o, 0)
+	for _, o := range s.volumes.Handles() {
+		s.volumes.CloseIdle(o, 0)
 	}
 	dev = open(t, s, "clones/two")
 	if at(t, dev, 0) != 'a' || at(t, dev, 4096) != 'x' || at(t, dev, 1<<20) != 0 {
@@ -294,10 +296,10 @@ func TestClones(t *testing.T) {
 	}
 	eventually(t, "flattened", func() bool {
 		got, err := c.Tasks.GetTask(ctx, message(&atollv1.GetTaskRequest{Id: task.Msg.Id}))
-		if err != nil || got.Msg.State == taskFailed {
+		if err != nil || got.Msg.State == service.TaskFailed {
 			t.Fatalf("task %v %v", got, err)
 		}
-		return got.Msg.State == taskDone && got.Msg.Done == got.Msg.Total && got.Msg.Total > 0
+		return got.Msg.State == service.TaskDone && got.Msg.Done == got.Msg.Total && got.Msg.Total > 0
 	})
 	if all, err := c.Tasks.ListTasks(ctx, message(&atollv1.ListTasksRequest{})); err != nil || len(all.Msg.Tasks) != 1 {
 		t.Errorf("tasks %v %v", all, err)
@@ -351,9 +353,9 @@ func TestImports(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		dev, info, err := s.volumes.Open(ctx, im.Export)
-		if err != nil || info.Size != 128<<20 {
-			t.Fatalf("open %s: %+v %v", im.Export, info, err)
+		dev, _, err := openExport(ctx, s, im.Export)
+		if err != nil || dev.Size() != 128<<20 {
+			t.Fatalf("open %s: %v", im.Export, err)
 		}
 		put(t, dev, 4096, 4096, 7)
 		put(t, dev, 100<<20, 4096, 8)
@@ -366,7 +368,7 @@ func TestImports(t *testing.T) {
 		if at(t, dev, 4096) != 1 || dev.Size() != 64<<20 {
 			t.Errorf("after an import that was taken back: %d, %d bytes", at(t, dev, 4096), dev.Size())
 		}
-		l, err := (&backend{s: s}).ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "disk1", All: true})
+		l, err := s.control.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "disk1", All: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -378,7 +380,7 @@ func TestImports(t *testing.T) {
 	}
 
 	im, dev := stage()
-	_, _, err = s.volumes.Open(ctx, "disk1")
+	_, _, err = openExport(ctx, s, "disk1")
 	want(t, err, atoll.ErrBusy)
 	_, err = begin()
 	want(t, err, atoll.ErrBusy)
@@ -401,11 +403,11 @@ func TestImports(t *testing.T) {
 
 	_, dev = stage() // silence
 	s.volumes.Release(dev)
-	s.volumes.expireImports(ctx, time.Hour)
+	s.volumes.ExpireImports(ctx, time.Hour)
 	if _, err := begin(); !errors.Is(err, atoll.ErrBusy) {
 		t.Errorf("an import that is young was taken back: %v", err)
 	}
-	s.volumes.expireImports(ctx, 0)
+	s.volumes.ExpireImports(ctx, 0)
 	unchanged(s)
 
 	_, dev = stage() // a restart
@@ -436,25 +438,27 @@ func TestImports(t *testing.T) {
 // end of the import: it was committed.
 func committed(t *testing.T, s *Server) {
 	ctx := t.Context()
-	b := &backend{s: s}
+	b := s.control
 	r, err := b.BeginImport(ctx, &atollv1.BeginImportRequest{Name: "disk1", From: "next"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	o, im, err := s.volumes.imported(r.ImportId, true)
+	disk, err := s.volumes.Find(ctx, "disk1")
 	if err != nil {
 		t.Fatal(err)
 	}
-	put(t, o.dev, 0, 4096, 33)
-	resp, err := s.volumes.commitPoint(ctx, o, im, &atollv1.CommitImportRequest{To: "third"})
+	o, im, err := s.volumes.Imported(disk.ID, r.ImportId, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	put(t, o.Dev, 0, 4096, 33)
+	resp, err := s.volumes.CommitPoint(ctx, o, im, &atollv1.CommitImportRequest{To: "third"})
 	if err != nil || resp.Name != "third" {
 		t.Fatal(resp, err)
 	}
-	s.volumes.release(o)
-	s.volumes.mu.Lock()
-	o.staging = nil // so that it is closed as after a loss of the lease
-	s.volumes.mu.Unlock()
-	if !s.volumes.closeIdle(o, 0) {
+	s.volumes.Put(o)
+	s.volumes.Unclaim(o, im) // so that it is closed as after a loss of the lease
+	if !s.volumes.CloseIdle(o, 0) {
 		t.Fatal("not closed")
 	}
 	dev := open(t, s, "disk1")
@@ -462,8 +466,8 @@ func committed(t *testing.T, s *Server) {
 	if at(t, dev, 0) != 33 {
 		t.Error("a committed import was taken back")
 	}
-	rec, err := s.volumes.find(context.WithoutCancel(ctx), "disk1")
-	if err != nil || rec.Props[propStaging] != "" {
+	rec, err := s.volumes.Find(context.WithoutCancel(ctx), "disk1")
+	if err != nil || rec.Props["atoll.staging"] != "" {
 		t.Errorf("the note stays: %v %v", rec.Props, err)
 	}
 }
@@ -496,12 +500,12 @@ func TestVersionsSessionLost(t *testing.T) {
 	eventually(t, "open again", func() bool {
 		ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 		defer cancel()
-		again, _, err := s.volumes.Open(ctx, "disk1@one")
+		again, _, err := openExport(ctx, s, "disk1@one")
 		if err != nil {
 			return false
 		}
 		defer s.volumes.Release(again)
-		dev, _, err := s.volumes.Open(ctx, "disk1")
+		dev, _, err := openExport(ctx, s, "disk1")
 		if err != nil {
 			return false
 		}
@@ -554,7 +558,7 @@ func TestImportAbortUnderWrites(t *testing.T) {
 			<-started
 		}
 		if round == 2 { // or the volume is lost meanwhile
-			s.volumes.drop(s.volumes.list()[0])
+			s.volumes.Drop(s.volumes.Handles()[0])
 		} else if _, err := c.Versions.AbortImport(ctx, message(&atollv1.AbortImportRequest{Medium: "disk1", ImportId: im.Msg.ImportId})); err != nil {
 			t.Fatal(err)
 		}
@@ -573,7 +577,7 @@ func TestImportAbortUnderWrites(t *testing.T) {
 		_ = importer.Close()
 		s.volumes.Release(dev)
 	}
-	if r, err := (&backend{s: s}).CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: "disk1"}); err != nil || len(r.Problems)+len(r.Unchecked) > 0 {
+	if r, err := s.control.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: "disk1"}); err != nil || len(r.Problems)+len(r.Unchecked) > 0 {
 		t.Errorf("check: %v %v", r, err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/maintenance"
 )
 
 // A server with much to do opens nothing that another can, and gives up one medium when
@@ -31,7 +32,7 @@ func TestBusyServer(t *testing.T) {
 		if !ok {
 			t.Fatalf("%s is not open where it was asked for", name)
 		}
-		o.work.Store(work)
+		o.Work.Store(work)
 	}
 	tell(first, 20000)
 	create(t, first, "late", "writeback")
@@ -43,7 +44,7 @@ func TestBusyServer(t *testing.T) {
 		t.Error(err)
 	}
 
-	h := &shedder{b: &backend{second}, moved: map[string]time.Time{}}
+	h := maintenance.NewShedder(second.worker)
 	now := time.Now()
 	gone := func() (n int) {
 		for i := range 3 {
@@ -53,18 +54,18 @@ func TestBusyServer(t *testing.T) {
 		}
 		return n
 	}
-	for i := range 2 * shedAfter {
-		if err := h.look(ctx, now); err != nil {
+	for i := range 2 * maintenance.ShedAfter {
+		if err := h.Look(ctx, now); err != nil {
 			t.Fatal(err)
 		}
 		want := 0
-		if i >= shedAfter-1 {
+		if i >= maintenance.ShedAfter-1 {
 			want = 1
 		}
 		if n := gone(); n != want {
 			t.Fatalf("%d volumes are gone after look %d, want %d", n, i+1, want)
 		}
-		now = now.Add(shedEvery)
+		now = now.Add(maintenance.ShedEvery)
 	}
 	if _, ok := hosted(second, "disk0"); !ok {
 		t.Error("it was not the volume whose move helps most")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/kv"
 )
 
 // process is a running program: what dies when it is killed.
@@ -78,7 +79,7 @@ func (p *process) kill() {
 
 // mortal is a catalog client that ends with its process.
 type mortal struct {
-	kv catalog.KV
+	kv kv.KV
 	p  *process
 }
 
@@ -89,15 +90,15 @@ func (m mortal) up() error {
 	return nil
 }
 
-func (m mortal) Get(ctx context.Context, key string) (catalog.KeyValue, error) {
+func (m mortal) Get(ctx context.Context, key string) (kv.KeyValue, error) {
 	if err := m.up(); err != nil {
-		return catalog.KeyValue{}, err
+		return kv.KeyValue{}, err
 	}
 	kv, err := m.kv.Get(ctx, key)
 	return kv, errors.Join(err, m.up())
 }
 
-func (m mortal) Range(ctx context.Context, prefix, after string, limit int) ([]catalog.KeyValue, int64, error) {
+func (m mortal) Range(ctx context.Context, prefix, after string, limit int) ([]kv.KeyValue, int64, error) {
 	if err := m.up(); err != nil {
 		return nil, 0, err
 	}
@@ -105,9 +106,9 @@ func (m mortal) Range(ctx context.Context, prefix, after string, limit int) ([]c
 	return list, rev, errors.Join(err, m.up())
 }
 
-func (m mortal) Txn(ctx context.Context, t catalog.Txn) (catalog.TxnResult, error) {
+func (m mortal) Txn(ctx context.Context, t kv.Txn) (kv.TxnResult, error) {
 	if err := m.up(); err != nil {
-		return catalog.TxnResult{}, err
+		return kv.TxnResult{}, err
 	}
 	res, err := m.kv.Txn(ctx, t)
 	if err == nil && len(t.Then) > 0 {
@@ -116,11 +117,11 @@ func (m mortal) Txn(ctx context.Context, t catalog.Txn) (catalog.TxnResult, erro
 	return res, errors.Join(err, m.up())
 }
 
-func (m mortal) Watch(ctx context.Context, prefix string, rev int64) <-chan catalog.WatchBatch {
+func (m mortal) Watch(ctx context.Context, prefix string, rev int64) <-chan kv.WatchBatch {
 	return m.kv.Watch(ctx, prefix, rev)
 }
 
-func (m mortal) Grant(ctx context.Context, ttl time.Duration) (catalog.LeaseID, error) {
+func (m mortal) Grant(ctx context.Context, ttl time.Duration) (kv.LeaseID, error) {
 	if err := m.up(); err != nil {
 		return 0, err
 	}
@@ -128,14 +129,14 @@ func (m mortal) Grant(ctx context.Context, ttl time.Duration) (catalog.LeaseID, 
 	return id, errors.Join(err, m.up())
 }
 
-func (m mortal) KeepAlive(ctx context.Context, id catalog.LeaseID) error {
+func (m mortal) KeepAlive(ctx context.Context, id kv.LeaseID) error {
 	if err := m.up(); err != nil {
 		return err
 	}
 	return errors.Join(m.kv.KeepAlive(ctx, id), m.up())
 }
 
-func (m mortal) Revoke(ctx context.Context, id catalog.LeaseID) error {
+func (m mortal) Revoke(ctx context.Context, id kv.LeaseID) error {
 	if err := m.up(); err != nil {
 		return err
 	}

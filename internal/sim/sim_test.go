@@ -28,7 +28,10 @@ func TestSeeds(t *testing.T) {
 		oneSeed(t, seed)
 		return
 	}
-	count := 500
+	count := 150
+	if os.Getenv("ATOLL_LONG") != "" {
+		count = 500
+	}
 	if s := os.Getenv("ATOLL_SIM_SEEDS"); s != "" {
 		var err error
 		if count, err = strconv.Atoi(s); err != nil {

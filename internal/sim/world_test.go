@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/host/hosttest"
+	"github.com/atollstore/atoll/internal/kv"
 )
 
 // clusterID names the simulated cluster.
@@ -28,7 +28,7 @@ type world struct {
 	rng   *rand.Rand // of the goroutine that makes the world and its faults
 	start time.Time
 
-	memory   *catalog.Memory
+	memory   *kv.Memory
 	net      *hosttest.Net // nil without the wire protocol
 	mesh     *mesh
 	machines []*machine
@@ -59,7 +59,7 @@ func newWorld(t testing.TB, cfg config) *world {
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.history.w = w
 	w.mesh = newMesh(w)
-	w.memory = catalog.NewMemory(catalog.MemoryOptions{
+	w.memory = kv.NewMemory(kv.MemoryOptions{
 		Delay:    func(client string) time.Duration { return w.latency("catalog", client) },
 		WatchLag: func(client string) time.Duration { return w.latency("watch", client) },
 		Fault:    w.catalogFault,
@@ -120,17 +120,17 @@ func (w *world) sleep(ctx context.Context, who string, d time.Duration) bool {
 }
 
 // catalogFault loses a few requests and answers.
-func (w *world) catalogFault(client, op string) catalog.Fault {
+func (w *world) catalogFault(client, op string) kv.Fault {
 	if w.cfg.catalogLoss == 0 || w.history.calm() || op == "grant" {
-		return catalog.Healthy
+		return kv.Healthy
 	}
 	switch h := w.hash("fault", client, op, w.now()); {
 	case h%1000 < uint64(w.cfg.catalogLoss):
-		return catalog.LoseReply
+		return kv.LoseReply
 	case h%1000 < 2*uint64(w.cfg.catalogLoss):
-		return catalog.LoseAsk
+		return kv.LoseAsk
 	}
-	return catalog.Healthy
+	return kv.Healthy
 }
 
 // note adds an event to the trace. The sum does not depend on the order of

@@ -123,7 +123,7 @@ func (n *Nodes) suspected(id atoll.NodeID) bool {
 	if !n.anySuspects() {
 		return false
 	}
-	suspect, _ := n.doubt(id, time.Now(), false)
+	suspect, _ := n.doubt(id, time.Now(), Ordinary)
 	return suspect
 }
 
@@ -300,17 +300,17 @@ func (r *codedReader) reckon(shard int, bufs []*host.Buffer, dst []byte) error {
 // nodes.
 func (n *Nodes) PickCoded(ctx context.Context, data, parity int) (catalog.Copyset, error) {
 	p := catalog.Policy{Replicas: data + parity, MinReplicas: data + parity}
-	set, err := n.pickAll(ctx, p, false)
+	set, err := n.pickAll(ctx, p, Ordinary)
 	if isNoSpace(err) {
-		return n.pickAll(ctx, p, true)
+		return n.pickAll(ctx, p, Admitted)
 	}
 	return set, err
 }
 
 // pickAll is pick without suspected nodes.
-func (n *Nodes) pickAll(ctx context.Context, p catalog.Policy, deep bool) (catalog.Copyset, error) {
-	if h := n.health(n.catalog.State(), nil, deep); len(h.good) < p.Replicas && len(h.good)+h.full < p.Replicas {
+func (n *Nodes) pickAll(ctx context.Context, p catalog.Policy, class Class) (catalog.Copyset, error) {
+	if h := n.health(n.catalog.State(), nil, class); len(h.good) < p.Replicas && len(h.good)+h.full < p.Replicas {
 		return catalog.Copyset{}, fmt.Errorf("place %d shards: %d healthy nodes, down or suspected: %v: %w", p.Replicas, len(h.good), h.down, atoll.ErrUnavailable)
 	}
-	return n.pick(ctx, p, nil, deep)
+	return n.pick(ctx, p, nil, class)
 }

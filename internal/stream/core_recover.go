@@ -218,7 +218,7 @@ func (r *recoverCore) unavailable(count int) error {
 		}
 	}
 	return &DoubtError{Seg: r.seg, Forcible: count == 1,
-		text: fmt.Sprintf("recover segment %v: %d of %d copies can vouch for its length (%v)", r.seg, count, len(r.nodes), missing)}
+		text: fmt.Sprintf("recover segment %v: %d of %d replicas can vouch for its length (%v)", r.seg, count, len(r.nodes), missing)}
 }
 
 // DoubtError tells that too few copies of a segment can vouch for its length. It is an

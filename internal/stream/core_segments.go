@@ -15,7 +15,7 @@ func (c *writerCore) copyFailed(copy int, err error) {
 		return
 	}
 	c.cur.unsure |= 1 << copy
-	c.suspect(c.cur.nodes[copy], err)
+	c.suspect(c.cur.nodes[copy], refusal(err, Reclaim)) // a disk that refuses a write has no reserve
 	c.breakOff()
 }
 
@@ -52,7 +52,7 @@ func (c *writerCore) abandon(s *coreSeg) {
 // and takes back what was not acknowledged (W2).
 func (c *writerCore) breakOff() {
 	s := c.cur
-	c.cur, c.rolling = nil, nil
+	c.cur, c.rolling, c.lastLength = nil, nil, s.acked
 	c.strikes = [atoll.MaxCopies]int{}
 	c.firstNo += uint64(c.inflight)
 	c.inflight = 0
@@ -82,7 +82,7 @@ func (c *writerCore) recount() {
 func (c *writerCore) finishCur() {
 	s := c.cur
 	atoll.Assert(c.inflight == 0 && s.acked == s.end, "seal of segment %v at %d of %d", s.id, s.acked, s.end)
-	c.cur = nil
+	c.cur, c.lastLength = nil, s.acked
 	c.strikes = [atoll.MaxCopies]int{}
 	if s.acked == 0 {
 		c.abandon(s)
@@ -167,7 +167,7 @@ func (c *writerCore) registered(ev event) {
 // noSegment puts off the next try; without room the waiting entries fail now.
 func (c *writerCore) noSegment(err error) {
 	c.lastErr = err
-	if c.cur == nil && isNoSpace(err) {
+	if c.cur == nil && c.holds == 0 && isNoSpace(err) { // ErrNoSpace means not written
 		c.failAll(err)
 	}
 	c.backOff()
@@ -179,6 +179,9 @@ func (c *writerCore) backOff() {
 	pause := time.Duration(0)
 	if c.tries > 0 || c.lastErr != nil {
 		pause = min(c.cfg.retry<<min(c.tries, 10), c.cfg.retryMax)
+	}
+	if isNoSpace(c.lastErr) { // asking costs nothing, and the next entry is to fail soon
+		pause = min(pause, 4*c.cfg.retry)
 	}
 	c.tries++
 	c.retryAt = c.now + pause
@@ -206,6 +209,9 @@ func (c *writerCore) createFailed(copy int, err error) {
 		c.stop(err)
 		return
 	}
+	if isNoSpace(err) {
+		c.lastErr = err
+	}
 	c.backOff()
 	if isExist(err) { // a leftover under this name: not the node's fault
 		c.abandonNext()
@@ -224,7 +230,7 @@ func (c *writerCore) wantSegment() {
 	if c.next != nil || c.now < c.retryAt || c.closing && !waiting {
 		return
 	}
-	if c.cur == nil && !waiting || c.cur != nil && c.cur.end < c.cur.size/4 {
+	if c.cur == nil && !waiting || c.cur != nil && !c.asksAhead() {
 		return
 	}
 	if len(c.sealing) >= maxSegments {
@@ -232,7 +238,7 @@ func (c *writerCore) wantSegment() {
 	}
 	c.segs++
 	c.next = &coreSeg{no: c.segs, state: segRegistering, failures: c.failures}
-	c.emit(effect{kind: fxRegister, seg: c.segs})
+	c.emit(effect{kind: fxRegister, seg: c.segs, need: c.demand()})
 }
 
 // turnOver seals the current segment when it is full, unused or asked to be,

@@ -25,8 +25,9 @@ type coreConfig struct {
 	idle     time.Duration // an unused segment is sealed after this; 0 = never
 	retry    time.Duration // first pause between tries to get a segment
 	retryMax time.Duration
-	copies   int // that the policy asks for
-	pipe     int // payload blocks worth a batch of their own while others are on their way
+	segment  atoll.BlockNo // size that the policy asks for; segments may be smaller
+	copies   int           // that the policy asks for
+	pipe     int           // payload blocks worth a batch of their own while others are on their way
 	bugs     Bugs
 }
 
@@ -41,6 +42,7 @@ type writerCore struct {
 	now   time.Duration // of the last event
 	awake time.Duration // like now, but without the time this process slept
 	valid bool          // the lease held at the last event; acknowledgements wait while not
+	grace time.Duration // see deadline
 
 	entries          [maxEntries]coreEntry // by position modulo size
 	head, sent, tail uint64
@@ -52,6 +54,8 @@ type writerCore struct {
 	sealing []*coreSeg // not yet recorded
 	holds   int        // of these, how many hold back acknowledgements (W2)
 	segs    segNo      // number of the last segment
+
+	lastLength atoll.BlockNo // of the last segment that was given up or sealed
 
 	batches  [maxInflight]coreBatch // ring, oldest first
 	firstNo  uint64                 // number of the oldest batch on its way
@@ -77,6 +81,7 @@ type writerCore struct {
 type coreEntry struct {
 	recs, blocks int
 	deadline     time.Duration
+	freeing      bool
 }
 
 // segNo numbers the segments of one writer; 0 means none.
@@ -132,7 +137,7 @@ const (
 	evTick        eventKind = iota + 1
 	evEntry                 // recs, blocks: an entry was queued
 	evAnswer                // batch, copy, err: a copy answered
-	evRegistered            // seg, id, nodes, size, err
+	evRegistered            // seg, id, nodes, size, class, err
 	evCreated               // seg, copy, err
 	evNodesSealed           // seg, mask of copies that failed
 	evRecorded              // seg, err: its seal or abandon is in the catalog
@@ -155,13 +160,14 @@ type event struct {
 	id    atoll.SegmentID
 	nodes []atoll.NodeID
 	size  atoll.BlockNo
+	class Class
 	err   error
 }
 
 type effectKind uint8
 
 const (
-	fxRegister  effectKind = iota + 1 // seg: pick a copyset, register a segment
+	fxRegister  effectKind = iota + 1 // seg, need: pick a copyset, register a segment
 	fxCreate                          // seg, copy
 	fxSend                            // seg, batch, first, n, at, acked: to all copies
 	fxAck                             // first, n: entries done
@@ -186,8 +192,11 @@ type effect struct {
 	at    atoll.BlockNo
 	acked atoll.BlockNo
 	mask  uint8
+	need  demand
 	wait  bool // fxSealNodes: an evNodesSealed is expected
 	err   error
+
+	unknown bool // fxFail: the entries may be in a batch on its way, or behind a seal not yet recorded
 }
 
 func newWriterCore(cfg coreConfig) *writerCore {
@@ -260,7 +269,7 @@ func (c *writerCore) entry(pos uint64) *coreEntry { return &c.entries[pos%maxEnt
 
 func (c *writerCore) addEntry(ev event) {
 	atoll.Assert(c.room() > 0, "writer core is full")
-	*c.entry(c.tail) = coreEntry{ev.recs, ev.block, ev.now + c.cfg.timeout}
+	*c.entry(c.tail) = coreEntry{ev.recs, ev.block, ev.now + c.cfg.timeout, ev.class == Reclaim}
 	c.tail++
 	c.waitBlocks += ev.block
 	c.waitRecs += ev.recs
@@ -337,7 +346,7 @@ func (c *writerCore) settle() {
 // expire fails entries past their deadline.
 func (c *writerCore) expire() {
 	n := 0
-	for p := c.head; p < c.tail && c.entry(p).deadline <= c.now; p++ {
+	for p := c.head; p < c.tail && c.deadline(p) <= c.now; p++ {
 		n++
 	}
 	if n == 0 {
@@ -355,7 +364,7 @@ func (c *writerCore) failFirst(n int, err error) {
 	if n == 0 {
 		return
 	}
-	c.emit(effect{kind: fxFail, first: c.head, n: n, err: err})
+	c.emit(effect{kind: fxFail, first: c.head, n: n, err: err, unknown: c.inflight > 0 || c.holds > 0})
 	c.head += uint64(n)
 	if c.sent < c.head {
 		c.sent = c.head
@@ -392,12 +401,12 @@ func (c *writerCore) sendBatch() bool {
 		recs, blocks, n = r, b, n+1
 	}
 	if n == 0 {
-		if s.end == 0 {
+		if s.end == 0 && s.size >= c.cfg.segment {
 			atoll.Assert(c.inflight == 0, "batch on its way in an empty segment")
 			c.failFirst(1, fmt.Errorf("append of %d blocks to segments of %d: %w", c.entry(c.sent).blocks, s.size, atoll.ErrTooLarge))
 			return true
 		}
-		c.rolling = s // full
+		c.rolling = s // full, or made for smaller entries
 		return false
 	}
 	no := c.firstNo + uint64(c.inflight)
@@ -436,7 +445,7 @@ func (c *writerCore) wake() (time.Duration, bool) {
 		return c.now + step, true
 	}
 	if c.head < c.tail {
-		at := c.entry(c.head).deadline
+		at := c.deadline(c.head)
 		if c.next == nil && c.retryAt > c.now {
 			at = min(at, c.retryAt)
 		}

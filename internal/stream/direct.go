@@ -36,10 +36,13 @@ func (w *Writer) carry(e *Entry) bool {
 	if w.alone.Load() < aloneRuns || !w.turn.TryLock() {
 		return false
 	}
-	if len(w.submit) > 0 || !w.core.idle() {
+	// The writer's goroutine may hold an entry while it waits for the turn, so the
+	// length of submit does not tell whether this one would overtake another.
+	if w.queued.Load() > 0 || !w.core.idle() {
 		w.turn.Unlock()
 		return false
 	}
+	w.queued.Add(1)
 	w.staged.wanted = true
 	w.apply(event{kind: evTick}, e)
 	now := w.staged

@@ -34,8 +34,9 @@
 //	W4 A record's sequence number is given out once. After a crash the log may
 //	   hold a record twice, in adjoining segments, under the same number; the
 //	   reader keeps the first. Numbers may be missing where an entry failed.
-//	W5 After any error other than ErrFenced an entry may or may not be in the
-//	   log. After ErrFenced the writer acknowledges nothing more.
+//	W5 An entry that failed may be in the log only if its error is
+//	   ErrOutcomeUnknown, and then before all entries submitted later.
+//	   After ErrFenced the writer acknowledges nothing more.
 //	R1 A length counts as evidence only with grade Torn or better, or Absent
 //	   (length 0). A lone answer counts only when it is Clean.
 //	R2 The sealed length is the longest among the evidence, unless a copy is

@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -10,12 +11,20 @@ import (
 	"github.com/atollstore/atoll/internal/segment"
 )
 
+// ErrOutcomeUnknown is part of the error of an entry that may be in the log all the
+// same (W5). An entry that failed without it is not there and never will be.
+var ErrOutcomeUnknown = errors.New("outcome unknown")
+
 // Entry is what goes into the log in one piece: some records with their
 // payload. All of it is in one batch, so after a crash it is there as a whole or
 // not at all. The zero Entry is ready for Add. An Entry may be reused after Wait
 // returned something other than the context's error; it allocates nothing once
 // it has grown to its usual size. It belongs to one goroutine at a time.
 type Entry struct {
+	// Freeing lets the payload lie in the reserve for what frees space, down to
+	// atoll.Reserves.Indexes. Set it before the entry is submitted.
+	Freeing bool
+
 	recs   []segment.Record
 	crcs   []uint32
 	parts  []part
@@ -124,7 +133,7 @@ func (e *Entry) Wait(ctx context.Context) error {
 		e.busy = false
 		return e.err
 	case <-ctx.Done():
-		return fmt.Errorf("append: outcome unknown: %w: %w", atoll.ErrTimeout, ctx.Err())
+		return fmt.Errorf("append: %w: %w: %w", ErrOutcomeUnknown, atoll.ErrTimeout, ctx.Err())
 	}
 }
 

@@ -492,9 +492,9 @@ func TestExplore(t *testing.T) {
 	}
 }
 
-// compareModel compares what was found with docs/model/README.md, or writes it there.
+// compareModel compares what was found with docs/internals/model.md, or writes it there.
 func compareModel(t *testing.T, found map[string]string) {
-	const path = "../../docs/model/README.md"
+	const path = "../../docs/internals/model.md"
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -122,6 +123,22 @@ func (w *Writer) ack(fx effect) {
 		m.entries.Add(float64(fx.n))
 		m.bytes.Add(float64(blocks * atoll.BlockSize))
 		observe(m.total, w.now()-oldest)
+	}
+}
+
+// fail hands entries back with an error. The tail's sequence number passes those that
+// may be in the log, so that a replay from the tail skips them.
+func (w *Writer) fail(fx effect) {
+	err := fx.err
+	if fx.unknown {
+		err = fmt.Errorf("%w: %w", err, ErrOutcomeUnknown)
+		last := w.ring[(fx.first+uint64(fx.n)-1)%maxEntries]
+		w.done.Lock()
+		w.done.tail.Seq = last.seq + uint64(len(last.recs))
+		w.done.Unlock()
+	}
+	for p := fx.first; p < fx.first+uint64(fx.n); p++ {
+		w.finish(w.entryAt(p), err)
 	}
 }
 

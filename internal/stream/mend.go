@@ -29,7 +29,7 @@ func (m *Mended) Add(o Mended) {
 }
 
 // errGone marks a copy that is not there any more.
-var errGone = errors.New("left to the next owner")
+var errGone = errors.New("left to the next primary")
 
 // NotMended is an error of Mend: a copy that is not known to be whole.
 type NotMended struct {
@@ -112,6 +112,16 @@ func (n *Nodes) mendCopy(ctx context.Context, s catalog.Sealed, epoch atoll.Epoc
 	if err != nil {
 		return sum, err
 	}
+	if s.Length > 0 && v.Blocks > s.Length {
+		// The copy missed its seal and has a tail that was never acknowledged. If it cannot be
+		// cut off, it is ignored.
+		if node.Seal(ctx, s.Seg, epoch, s.Length) == nil {
+			if v, err = node.Verify(ctx, s.Seg); err != nil {
+				return sum, err
+			}
+		}
+		v = upTo(v, s.Length)
+	}
 	sum.Checked = int64(v.Blocks)
 	if len(v.Damaged) == 0 {
 		return n.mendLength(ctx, s, epoch, id, v, sum)
@@ -120,18 +130,34 @@ func (n *Nodes) mendCopy(ctx context.Context, s catalog.Sealed, epoch atoll.Epoc
 		sum.Damaged += int64(r.Blocks)
 		n.mendRun(ctx, s.Seg, members, id, r)
 	}
-	if sum, err = n.mended(ctx, s.Seg, node, id, sum); err != nil {
+	if sum, err = n.mended(ctx, s.Seg, s.Length, node, id, sum); err != nil {
 		return sum, err
 	}
 	return n.mendLength(ctx, s, epoch, id, v, sum)
 }
 
-// mended verifies a copy again after a repair.
-func (n *Nodes) mended(ctx context.Context, seg atoll.SegmentID, node wire.Node, id atoll.NodeID, sum Mended) (Mended, error) {
+// upTo leaves out of a result what lies beyond a segment's sealed length; 0 is no limit.
+func upTo(v wire.VerifyResult, length atoll.BlockNo) wire.VerifyResult {
+	if length == 0 {
+		return v
+	}
+	runs := v.Damaged
+	v.Blocks, v.Damaged = min(v.Blocks, length), nil
+	for _, r := range runs {
+		if r.Block < length {
+			v.Damaged = append(v.Damaged, wire.Run{Block: r.Block, Blocks: min(r.Blocks, length-r.Block)})
+		}
+	}
+	return v
+}
+
+// mended verifies a copy again after a repair, up to length unless that is 0.
+func (n *Nodes) mended(ctx context.Context, seg atoll.SegmentID, length atoll.BlockNo, node wire.Node, id atoll.NodeID, sum Mended) (Mended, error) {
 	after, err := node.Verify(ctx, seg)
 	if err != nil {
 		return sum, err
 	}
+	after = upTo(after, length)
 	left := int64(0)
 	for _, r := range after.Damaged {
 		left += int64(r.Blocks)
@@ -173,10 +199,10 @@ func (n *Nodes) remake(ctx context.Context, s catalog.Sealed, epoch atoll.Epoch,
 	s.Unverified = append(slices.Clone(s.Unverified), id)
 	still, err := n.Complete(ctx, s, epoch)
 	if slices.Contains(still, id) {
-		return lost, fmt.Errorf("%w; not made anew now (%v), %w: %w", cause, err, errGone, atoll.ErrCorrupt)
+		return lost, fmt.Errorf("%w; not rebuilt now (%v), %w: %w", cause, err, errGone, atoll.ErrCorrupt)
 	}
 	lost.Repaired = lost.Damaged
-	n.log.Info("copy made anew", "seg", s.Seg, "node", id, "len", s.Length)
+	n.log.Info("replica rebuilt", "seg", s.Seg, "node", id, "len", s.Length)
 	return lost, nil
 }
 

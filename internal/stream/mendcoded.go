@@ -319,7 +319,7 @@ func (n *Nodes) mendShard(ctx context.Context, c Coded, epoch atoll.Epoch, shard
 		sum.Damaged += int64(r.Blocks)
 		_ = m.mend(ctx, r) // the next look tells what is left
 	}
-	return n.mended(ctx, c.Seg, node, id, sum)
+	return n.mended(ctx, c.Seg, 0, node, id, sum)
 }
 
 // remakeShard makes a shard anew that a node has lost, or the end of which.
@@ -330,9 +330,9 @@ func (n *Nodes) remakeShard(ctx context.Context, c Coded, epoch atoll.Epoch, sha
 		cause = fmt.Errorf("it has not all of %d blocks", length)
 	}
 	if err := n.Rebuild(ctx, c.Seg, c.Shape, epoch, shard, id); err != nil {
-		return lost, fmt.Errorf("%w; not made anew now (%v), %w: %w", cause, err, errGone, atoll.ErrCorrupt)
+		return lost, fmt.Errorf("%w; not rebuilt now (%v), %w: %w", cause, err, errGone, atoll.ErrCorrupt)
 	}
 	lost.Repaired = lost.Damaged
-	n.log.Info("shard made anew", "seg", c.Seg, "node", id, "len", length)
+	n.log.Info("shard rebuilt", "seg", c.Seg, "node", id, "len", length)
 	return lost, nil
 }

@@ -31,26 +31,47 @@ func (n *Nodes) MendCopy(ctx context.Context, seg atoll.SegmentID, id atoll.Node
 		return n.refill(ctx, seg, members, id, err)
 	}
 	if err != nil {
-		return sum, fmt.Errorf("mend segment %v on node %v: %w", seg, id, err)
+		return sum, fmt.Errorf("repair segment %v on node %v: %w", seg, id, err)
 	}
 	sum.Checked = int64(v.Blocks)
 	if len(v.Damaged) == 0 {
 		return sum, nil
 	}
-	if _, there, err := inventory(ctx, node, seg); err != nil || !there {
+	own, there, err := inventory(ctx, node, seg)
+	if err != nil || !there {
 		// Deleted meanwhile: what was read may have been another segment's.
-		return Mended{}, fmt.Errorf("mend segment %v on node %v: %w", seg, id, errors.Join(err, atoll.ErrNotExist))
+		return Mended{}, fmt.Errorf("repair segment %v on node %v: %w", seg, id, errors.Join(err, atoll.ErrNotExist))
+	}
+	var length atoll.BlockNo
+	if !own.Sealed {
+		length = n.sealedLength(ctx, seg, members)
+	}
+	if v = upTo(v, length); len(v.Damaged) == 0 {
+		return sum, nil
 	}
 	for _, r := range v.Damaged {
 		sum.Damaged += int64(r.Blocks)
 	}
 	if err := n.mendRuns(ctx, seg, members, id, v.Damaged); err != nil {
-		return sum, fmt.Errorf("mend segment %v on node %v: %w", seg, id, err)
+		return sum, fmt.Errorf("repair segment %v on node %v: %w", seg, id, err)
 	}
-	if sum, err = n.mended(ctx, seg, node, id, sum); err != nil {
-		return sum, fmt.Errorf("mend segment %v on node %v: %w", seg, id, err)
+	if sum, err = n.mended(ctx, seg, length, node, id, sum); err != nil {
+		return sum, fmt.Errorf("repair segment %v on node %v: %w", seg, id, err)
 	}
 	return sum, nil
+}
+
+// sealedLength returns the greatest length at which a member has sealed a segment, 0 if none
+// that answers has.
+func (n *Nodes) sealedLength(ctx context.Context, seg atoll.SegmentID, members []atoll.NodeID) (length atoll.BlockNo) {
+	for _, id := range members {
+		if node, err := n.Node(id); err == nil {
+			if c, there, _ := inventory(ctx, node, seg); there && c.Sealed {
+				length = max(length, c.Length)
+			}
+		}
+	}
+	return length
 }
 
 // inventory returns what a node lists of a segment, if it has it.
@@ -106,7 +127,7 @@ func (n *Nodes) refill(ctx context.Context, seg atoll.SegmentID, members []atoll
 			continue
 		}
 		if !c.Sealed || s.Length != 0 && c.Length != s.Length {
-			return Mended{}, fmt.Errorf("segment %v on node %v is left to its owner: %w", seg, id, cause)
+			return Mended{}, fmt.Errorf("segment %v on node %v is left to its primary: %w", seg, id, cause)
 		}
 		if s.Length = c.Length; epoch == 0 || c.Epoch < epoch {
 			epoch = c.Epoch
@@ -124,6 +145,6 @@ func (n *Nodes) refill(ctx context.Context, seg atoll.SegmentID, members []atoll
 	}
 	lost.Repaired = lost.Damaged
 	n.countMended(lost.Repaired, 0)
-	n.log.Info("copy made anew", "seg", seg, "node", id, "len", s.Length)
+	n.log.Info("replica rebuilt", "seg", seg, "node", id, "len", s.Length)
 	return lost, nil
 }

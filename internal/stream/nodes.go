@@ -52,6 +52,7 @@ type Nodes struct {
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 	closed  atomic.Bool
+	space   spaceView
 
 	mu struct {
 		sync.RWMutex // guards the fields below; held for memory work only
@@ -78,8 +79,8 @@ type peer struct {
 type suspicion struct {
 	until time.Time
 	pause time.Duration
-	full  bool // it had no space; nothing else is held against it
-	deep  bool // not even in its reserve
+	full  bool  // it had no space; nothing else is held against it
+	class Class // the last class for which it had none
 }
 
 // NewNodes returns the view of a process. Close ends it.
@@ -100,7 +101,9 @@ func NewNodes(o NodesOptions) *Nodes {
 	n.mu.repairing = make(map[repairJob]bool)
 	n.mu.coders = make(map[[2]int]reedsolomon.Encoder)
 	n.mu.rng = rand.New(rand.NewPCG(o.Seed, o.Seed^0x9e3779b97f4a7c15))
+	n.space.init()
 	n.wg.Go(n.runRepairs)
+	n.wg.Go(n.runPolls)
 	return n
 }
 
@@ -235,7 +238,7 @@ func (n noNode) Seal(context.Context, atoll.SegmentID, atoll.Epoch, atoll.BlockN
 func (n *Nodes) Members(seg atoll.SegmentID) ([]atoll.NodeID, error) {
 	set, ok := n.catalog.State().Copysets[seg.Copyset]
 	if !ok {
-		return nil, fmt.Errorf("find copies of segment %v: copyset %v is not known here: %w", seg, seg.Copyset, atoll.ErrUnavailable)
+		return nil, fmt.Errorf("find replicas of segment %v: copyset %v is not known here: %w", seg, seg.Copyset, atoll.ErrUnavailable)
 	}
 	return set.Nodes, nil
 }
@@ -267,7 +270,10 @@ func (n *Nodes) Suspect(id atoll.NodeID, err error) {
 		first, most, again = firstFull, maxFull, forgivenFull
 	}
 	same := s.full == isNoSpace(err)
-	s.full, s.deep = isNoSpace(err), errors.Is(err, errReserve)
+	if !same || !now.Before(s.until) {
+		s.class = Ordinary
+	}
+	s.full, s.class = isNoSpace(err), max(s.class, refusedClass(err))
 	switch {
 	case same && now.Before(s.until): // several writers saw the same
 	case same && now.Before(s.until.Add(2*s.pause+again)):
@@ -289,14 +295,14 @@ func (n *Nodes) Suspect(id atoll.NodeID, err error) {
 	}
 }
 
-// doubt tells whether a node is under suspicion, and whether for want of space,
-// or, if deep, for want of its reserve.
-func (n *Nodes) doubt(id atoll.NodeID, now time.Time, deep bool) (suspect, full bool) {
+// doubt tells whether a node is under suspicion, and whether for lack of space for
+// a class.
+func (n *Nodes) doubt(id atoll.NodeID, now time.Time, class Class) (suspect, full bool) {
 	n.mu.RLock()
 	defer n.mu.RUnlock()
 	s := n.mu.suspects[id]
 	if s == nil || !now.Before(s.until) {
 		return false, false
 	}
-	return !s.full, s.full && (s.deep || !deep)
+	return !s.full, s.full && s.class >= class
 }

@@ -129,14 +129,17 @@ func TestPickFull(t *testing.T) {
 	if _, err := c.view.Pick(context.Background(), p, nil); !errors.Is(err, atoll.ErrNoSpace) {
 		t.Fatal(err)
 	}
-	if _, err := c.view.pick(context.Background(), p, nil, true); err != nil {
+	if _, err := c.view.pick(context.Background(), p, nil, Admitted); err != nil {
 		t.Fatal("in the reserve:", err)
 	}
 	for id := range c.nodes {
-		c.view.Suspect(id, errReserve)
+		c.view.Suspect(id, refusal(atoll.ErrNoSpace, Admitted))
 	}
-	if _, err := c.view.pick(context.Background(), p, nil, true); !errors.Is(err, atoll.ErrNoSpace) {
+	if _, err := c.view.pick(context.Background(), p, nil, Admitted); !errors.Is(err, atoll.ErrNoSpace) {
 		t.Fatal("in a reserve that is used up:", err)
+	}
+	if _, err := c.view.pick(context.Background(), p, nil, Reclaim); err != nil {
+		t.Fatal("in the last reserve:", err)
 	}
 }
 
@@ -150,7 +153,7 @@ func TestFullPause(t *testing.T) {
 			c.view.Suspect(1, atoll.ErrNoSpace)
 			c.view.Suspect(1, atoll.ErrNoSpace) // another writer saw the same
 			for {
-				if _, is := c.view.doubt(1, time.Now(), false); !is {
+				if _, is := c.view.doubt(1, time.Now(), Ordinary); !is {
 					return time.Since(began)
 				}
 				time.Sleep(time.Millisecond)

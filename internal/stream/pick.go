@@ -26,27 +26,26 @@ type health struct {
 // asks for if need be, but at least DefaultMin. ErrNoSpace when only space is
 // missing, ErrUnavailable when there are too few healthy nodes.
 func (n *Nodes) Pick(ctx context.Context, p catalog.Policy, avoid []atoll.NodeID) (catalog.Copyset, error) {
-	return n.pick(ctx, p, avoid, false)
+	return n.pick(ctx, p, avoid, Ordinary)
 }
 
-// pick is Pick, and if deep also takes nodes that have room in their reserve
-// only.
-func (n *Nodes) pick(ctx context.Context, p catalog.Policy, avoid []atoll.NodeID, deep bool) (catalog.Copyset, error) {
+// pick is Pick, and also takes nodes that have space only in the reserve of a class.
+func (n *Nodes) pick(ctx context.Context, p catalog.Policy, avoid []atoll.NodeID, class Class) (catalog.Copyset, error) {
 	want, least := max(p.Replicas, 1), DefaultMin(p)
 	st := n.catalog.State()
-	h := n.health(st, avoid, deep)
+	h := n.health(st, avoid, class)
 	if set, ok := n.ready(st, h.good, want); ok {
 		return set, nil
 	}
 	nodes := h.good
 	if len(nodes) < least {
 		if len(nodes)+h.full >= least && len(nodes)+len(h.suspect) < least {
-			return catalog.Copyset{}, fmt.Errorf("place %d copies: %d nodes are full, %d have room: %w", want, h.full, len(nodes), atoll.ErrNoSpace)
+			return catalog.Copyset{}, fmt.Errorf("place %d replicas: %d nodes are full, %d have free space: %w", want, h.full, len(nodes), atoll.ErrNoSpace)
 		}
 		nodes = append(nodes, h.suspect...) // better a slow node than none
 	}
 	if len(nodes) < least {
-		return catalog.Copyset{}, fmt.Errorf("place %d copies: %d healthy nodes, at least %d needed, down or suspected: %v: %w",
+		return catalog.Copyset{}, fmt.Errorf("place %d replicas: %d healthy nodes, at least %d needed, down or suspected: %v: %w",
 			want, len(h.good), least, h.down, atoll.ErrUnavailable)
 	}
 	return n.catalog.EnsureCopyset(ctx, n.spread(nodes, want))
@@ -55,21 +54,21 @@ func (n *Nodes) pick(ctx context.Context, p catalog.Policy, avoid []atoll.NodeID
 // Whole reports whether Pick would find as many healthy nodes as the policy asks
 // for.
 func (n *Nodes) Whole(p catalog.Policy) bool {
-	return len(n.health(n.catalog.State(), nil, false).good) >= p.Replicas
+	return len(n.health(n.catalog.State(), nil, Ordinary).good) >= p.Replicas
 }
 
-func (n *Nodes) health(st *catalog.State, avoid []atoll.NodeID, deep bool) health {
+func (n *Nodes) health(st *catalog.State, avoid []atoll.NodeID, class Class) health {
 	var h health
 	now := time.Now()
 	for id, rec := range st.Nodes {
 		if rec.State != catalog.NodeActive || slices.Contains(avoid, id) {
 			continue
 		}
-		suspect, full := n.doubt(id, now, deep)
+		suspect, full := n.doubt(id, now, class)
 		switch {
 		case !rec.Up || rec.Report.ReadOnly:
 			h.down = append(h.down, id)
-		case rec.Report.Full && !deep || full:
+		case rec.Report.Full && class == Ordinary || full:
 			h.full++
 		case suspect:
 			h.suspect = append(h.suspect, rec)

@@ -80,7 +80,7 @@ func (n *Nodes) order(seg atoll.SegmentID, members []atoll.NodeID, list *[atoll.
 			if now.IsZero() {
 				now = time.Now()
 			}
-			if suspect, _ := n.doubt(id, now, false); suspect {
+			if suspect, _ := n.doubt(id, now, Ordinary); suspect {
 				key += int64(time.Hour)
 			}
 		}

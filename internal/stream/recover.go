@@ -80,7 +80,7 @@ func (n *Nodes) recoverSegment(ctx context.Context, u catalog.Unsealed, epoch at
 		}
 	}
 	if force {
-		n.log.WarnContext(ctx, "segment recovered on an operator's word", "seg", u.Seg, "epoch", epoch, "len", sealed.Length, "unverified", sealed.Unverified)
+		n.log.WarnContext(ctx, "segment recovery forced by an operator", "seg", u.Seg, "epoch", epoch, "len", sealed.Length, "unverified", sealed.Unverified)
 	}
 	n.log.InfoContext(ctx, "segment recovered", "seg", u.Seg, "epoch", epoch, "len", sealed.Length, "unverified", sealed.Unverified)
 	if n.metrics != nil {
@@ -214,7 +214,7 @@ func (r *recovery) complete(ctx context.Context) error {
 		case errors.Is(errs[k], atoll.ErrFenced):
 			return fmt.Errorf("recover segment %v: %w", r.core.seg, errs[k])
 		default:
-			r.log.WarnContext(ctx, "copy not completed", "seg", r.core.seg, "node", r.core.nodes[i], "err", errs[k])
+			r.log.WarnContext(ctx, "replica not completed", "seg", r.core.seg, "node", r.core.nodes[i], "err", errs[k])
 		}
 	}
 	for k, i := range targets {
@@ -234,7 +234,7 @@ func (r *recovery) completeCopy(ctx context.Context, i int) error {
 	defer cancel()
 	if c.short(i) {
 		if c.copies[i].tail.Grade == wire.Absent {
-			if err := node.Create(ctx, c.seg, r.epoch, sizeFor(c.length)|wire.Reserve); err != nil {
+			if err := node.Create(ctx, c.seg, r.epoch, sizeFor(c.length)|Reclaim.bits()); err != nil {
 				return err
 			}
 		}

@@ -122,7 +122,7 @@ func (n *Nodes) repairShard(ctx context.Context, j repairJob) error {
 	}
 	shard := slices.Index(ids, j.node)
 	if shard < 0 {
-		return fmt.Errorf("node %v has no shard of segment %v any more: %w", j.node, j.seg, atoll.ErrNotExist)
+		return fmt.Errorf("node %v no longer has a shard of segment %v: %w", j.node, j.seg, atoll.ErrNotExist)
 	}
 	m, err := n.mender(ctx, j.seg, j.shape, shard, j.node)
 	if err != nil {

@@ -3,13 +3,11 @@ package stream
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/wire"
 )
 
 // Times of the work around segments.
@@ -51,7 +49,7 @@ func (w *Writer) runCatalog() {
 			return
 		case j := <-w.catalog:
 			if j.fx.kind == fxRegister {
-				w.tell(w.registerSegment(j.fx.seg))
+				w.tell(w.registerSegment(j.fx.seg, j.fx.need))
 				continue
 			}
 			w.tell(event{kind: evRecorded, seg: j.fx.seg, err: w.persist(j)})
@@ -68,42 +66,23 @@ func (w *Writer) tell(ev event) {
 }
 
 // registerSegment picks a copyset and registers a segment on it.
-func (w *Writer) registerSegment(no segNo) event {
+func (w *Writer) registerSegment(no segNo, need demand) event {
 	ctx, cancel := context.WithTimeout(w.ctx, catalogTimeout)
 	defer cancel()
-	ev := event{kind: evRegistered, seg: no, size: atoll.BlockNo(w.opts.Policy.Segment)}
-	set, err := w.opts.Nodes.Pick(ctx, w.opts.Policy, nil)
-	if isNoSpace(err) && w.deep() {
-		ev.size = min(ev.size, reserveBlocks)
-		if w.opts.Lane == catalog.Hot {
-			ev.size = min(ev.size, reserveHot)
-		}
-		set, err = w.opts.Nodes.pick(ctx, w.opts.Policy, nil, true)
-	}
+	set, size, class, err := w.place(ctx, need)
+	ev := event{kind: evRegistered, seg: no, nodes: set.Nodes, size: size, class: class, err: err}
 	if err != nil {
-		ev.err = err
 		return ev
 	}
-	ev.nodes = set.Nodes
 	ev.id, ev.err = w.opts.Registry.Register(ctx, w.opts.Lane, set.ID, ev.size)
-	if ev.err == nil && len(set.Nodes) < w.opts.Policy.Replicas {
-		w.log.Warn("segment has too few copies", "seg", ev.id, "copies", len(set.Nodes), "want", w.opts.Policy.Replicas)
+	if want := w.policy().Replicas; ev.err == nil && len(set.Nodes) < want {
+		w.log.Warn("segment has too few replicas", "seg", ev.id, "copies", len(set.Nodes), "want", want)
 		if m := w.opts.Metrics; m != nil {
 			m.short.Inc()
 		}
 	}
 	return ev
 }
-
-// Sizes of segments made in the nodes' reserve. In the hot lane there is hardly
-// room for more than what may use it, since whatever waits gets the rest.
-const (
-	reserveBlocks = 2048
-	reserveHot    = 600
-)
-
-// deep reports whether a segment made now may use the nodes' reserve.
-func (w *Writer) deep() bool { return w.opts.Reserve != nil && w.opts.Reserve() }
 
 // persist records a seal or an abandon, however often it takes.
 func (w *Writer) persist(j catalogJob) error {
@@ -154,14 +133,7 @@ func (w *Writer) create(fx effect) {
 	w.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(w.ctx, atoll.RequestTimeout) // the core gives up before
 		defer cancel()
-		size := s.size
-		if size <= reserveBlocks && w.deep() { // a larger one would find it used up too soon
-			size |= wire.Reserve
-		}
-		err := s.nodes[fx.copy].Create(ctx, s.id, w.opts.Epoch, size)
-		if isNoSpace(err) && size&wire.Reserve != 0 {
-			err = fmt.Errorf("%w: %w", errReserve, err)
-		}
+		err := refusal(s.nodes[fx.copy].Create(ctx, s.id, w.opts.Epoch, s.size|s.class.bits()), s.class)
 		w.tell(event{kind: evCreated, seg: s.no, copy: fx.copy, err: err})
 	})
 }
@@ -185,7 +157,7 @@ func (w *Writer) sealNodes(fx effect) {
 		for i, err := range errs {
 			if err != nil {
 				ev.mask |= 1 << i
-				w.log.Warn("copy not sealed", "seg", s.id, "node", s.ids[i], "err", err)
+				w.log.Warn("replica not sealed", "seg", s.id, "node", s.ids[i], "err", err)
 			}
 		}
 		if fx.wait {

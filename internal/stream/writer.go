@@ -49,9 +49,17 @@ type WriterOptions struct {
 	// it is lost for good; after any other error acknowledgements wait. It is asked
 	// before every one, must be fast, and may be called at any time. Nil: it holds.
 	Lease func() error
-	// Reserve reports whether a segment may be made in the room that nodes keep
-	// for what frees space. It may be called at any time. Nil: never.
-	Reserve func() bool
+	// Class tells how far into the nodes' reserves a segment may go. It may be called
+	// at any time. Nil: Ordinary.
+	Class func() Class
+	// Replicas returns the number of copies if that may change while the writer is open.
+	// Nil: that of Policy.
+	Replicas func() int
+	// Grow starts with small segments, which double up to the size of the policy.
+	Grow bool
+	// Patient reports whether entries wait beyond Timeout, up to MaxOutage, while the
+	// lease is in doubt. Nil: never.
+	Patient func() bool
 	// Timeout is how long an entry may take before it fails with
 	// ErrUnavailable; 0 means atoll.RequestTimeout.
 	Timeout time.Duration
@@ -88,7 +96,8 @@ type Writer struct {
 		tail       Tail
 	}
 
-	alone atomic.Int32 // batches in a row that were one entry, with none behind it
+	alone  atomic.Int32 // batches in a row that were one entry, with none behind it
+	queued atomic.Int32 // entries given to submit that the core does not have yet
 
 	// The rest belongs to whoever has the turn: the goroutine of run, or one that
 	// appends (direct.go).
@@ -124,6 +133,7 @@ type writerSeg struct {
 	id    atoll.SegmentID
 	ids   []atoll.NodeID
 	size  atoll.BlockNo
+	class Class
 	nodes []wire.Node
 	sum   uint32 // of the last batch header
 }
@@ -173,7 +183,7 @@ func OpenWriter(o WriterOptions) (*Writer, error) {
 	w.core = newWriterCore(coreConfig{
 		timeout: o.Timeout, idle: max(o.Idle, 0),
 		soft: 50 * time.Millisecond, hard: 250 * time.Millisecond, silent: time.Second,
-		copies: o.Policy.Replicas, retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 16, bugs: activeBugs(),
+		segment: atoll.BlockNo(o.Policy.Segment), copies: o.Policy.Replicas, retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 16, bugs: activeBugs(),
 	})
 	w.wg.Go(w.runCatalog)
 	w.wg.Go(w.run)
@@ -225,6 +235,7 @@ func (w *Writer) admit(ctx context.Context, e *Entry) error {
 
 // queue gives an admitted entry to the writer's goroutine.
 func (w *Writer) queue(ctx context.Context, e *Entry) error {
+	w.queued.Add(1)
 	select {
 	case w.submit <- e:
 	default:
@@ -249,6 +260,7 @@ func (w *Writer) weight(e *Entry) int64 {
 }
 
 func (w *Writer) takeBack(e *Entry, err error) error {
+	w.queued.Add(-1)
 	w.bytes.Release(w.weight(e))
 	e.busy = false
 	return err
@@ -343,6 +355,17 @@ func (w *Writer) Close(ctx context.Context) error {
 		err = w.err
 	}
 	return fmt.Errorf("close writer of medium %v: %w", w.opts.Medium, err)
+}
+
+// policy returns the policy for the next segment.
+func (w *Writer) policy() catalog.Policy {
+	p := w.opts.Policy
+	if w.opts.Replicas != nil {
+		if n := w.opts.Replicas(); n != p.Replicas {
+			p.Replicas, p.MinReplicas = n, 0
+		}
+	}
+	return p
 }
 
 func (w *Writer) now() time.Duration { return time.Since(w.start) }
@@ -445,6 +468,7 @@ func (w *Writer) lease() error {
 func (w *Writer) apply(ev event, e *Entry) {
 	lease := w.lease()
 	ev.now, ev.valid = w.now(), lease == nil
+	w.excuseOutage(ev)
 	if isFenced(lease) {
 		w.core.apply(event{kind: evLost, now: ev.now})
 	}
@@ -466,9 +490,12 @@ func (w *Writer) apply(ev event, e *Entry) {
 		break
 	}
 	w.register(&ev)
+	if ev.kind == evTick {
+		w.core.cfg.copies = w.policy().Replicas
+	}
 	if ev.kind == evTick && w.core.short() && ev.now-w.looked > time.Second {
 		w.looked = ev.now
-		ev.whole = w.opts.Nodes.Whole(w.opts.Policy)
+		ev.whole = w.opts.Nodes.Whole(w.policy())
 	}
 	w.moveOn(ev)
 	w.core.apply(ev)
@@ -477,6 +504,9 @@ func (w *Writer) apply(ev event, e *Entry) {
 		w.do(fx)
 	}
 	if ev.kind == evRecorded {
+		if s := w.seg(ev.seg); s.sum == 0 && ev.err == nil {
+			w.releaseUnused(s)
+		}
 		w.segs = slices.DeleteFunc(w.segs, func(s *writerSeg) bool { return s.no == ev.seg })
 	}
 }
@@ -491,6 +521,7 @@ func (w *Writer) moveOn(ev event) {
 		return
 	}
 	w.asked = ev.now
+	w.adjustIdle()
 	set := w.opts.Nodes.State().Copysets[w.core.cur.id.Copyset]
 	if len(set.Moves) > 0 {
 		w.core.apply(event{kind: evRoll, now: ev.now, valid: ev.valid})
@@ -498,11 +529,12 @@ func (w *Writer) moveOn(ev event) {
 }
 
 func (w *Writer) enqueue(e *Entry, ev event) {
+	w.queued.Add(-1)
 	e.queued = ev.now
 	e.seq = w.seq
 	w.seq += uint64(len(e.recs))
 	w.ring[w.core.tail%maxEntries] = e
-	w.core.apply(event{kind: evEntry, now: ev.now, valid: ev.valid, recs: len(e.recs), block: e.blocks})
+	w.core.apply(event{kind: evEntry, now: ev.now, valid: ev.valid, recs: len(e.recs), block: e.blocks, class: e.class()})
 }
 
 // register notes a newly registered segment before the core hears of it.
@@ -510,7 +542,7 @@ func (w *Writer) register(ev *event) {
 	if ev.kind != evRegistered || ev.err != nil {
 		return
 	}
-	s := &writerSeg{no: ev.seg, id: ev.id, ids: ev.nodes, size: ev.size, nodes: make([]wire.Node, len(ev.nodes))}
+	s := &writerSeg{no: ev.seg, id: ev.id, ids: ev.nodes, size: ev.size, class: ev.class, nodes: make([]wire.Node, len(ev.nodes))}
 	for i, id := range ev.nodes {
 		s.nodes[i] = w.opts.Nodes.conn(id)
 	}
@@ -572,9 +604,7 @@ func (w *Writer) do(fx effect) {
 	case fxAck:
 		w.ack(fx)
 	case fxFail:
-		for p := fx.first; p < fx.first+uint64(fx.n); p++ {
-			w.finish(w.entryAt(p), fx.err)
-		}
+		w.fail(fx)
 	case fxSuspect:
 		w.opts.Nodes.Suspect(fx.node, fx.err)
 	case fxCreate:

@@ -85,7 +85,7 @@ func CreateFile(path string, o FileOptions) (*File, error) {
 	f.f, err = os.OpenFile(path, os.O_WRONLY|flags, 0o644)
 	switch {
 	case os.IsExist(err):
-		return nil, fmt.Errorf("export to %s: the file is there already; remove it or choose another name: %w", path, atoll.ErrExist)
+		return nil, fmt.Errorf("export to %s: the file already exists; remove it or choose another name: %w", path, atoll.ErrExist)
 	case os.IsNotExist(err) && f.place != nil:
 		return nil, fmt.Errorf("resume export to %s: the file is gone, but %s.resume is there; remove that: %w", path, path, atoll.ErrNotExist)
 	case os.IsNotExist(err):
@@ -327,7 +327,7 @@ func (f *File) Finish(err error) error {
 		return err // another export's file
 	}
 	if f.o.Resume && f.last > 0 {
-		return fmt.Errorf("%w (repeat the command to go on)", err)
+		return fmt.Errorf("%w (repeat the command to resume)", err)
 	}
 	err = errors.Join(err, os.Remove(f.path))
 	if f.o.Checksum {

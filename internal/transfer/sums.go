@@ -60,7 +60,7 @@ func openSums(path string, from *sumState) (*sums, error) {
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY|flags, 0o644)
 	if os.IsExist(err) {
-		return nil, fmt.Errorf("write checksums to %s: the file is there already; remove it: %w", path, atoll.ErrExist)
+		return nil, fmt.Errorf("write checksums to %s: the file already exists; remove it: %w", path, atoll.ErrExist)
 	}
 	if err != nil {
 		return nil, writeErr(path, err)

@@ -65,7 +65,7 @@ func plain(x any, depth int) (any, error) {
 	case reflect.Struct:
 		return plainStruct(v, depth)
 	}
-	return nil, fmt.Errorf("%T is no value: %w", x, atoll.ErrInvalid)
+	return nil, fmt.Errorf("%T is not a value: %w", x, atoll.ErrInvalid)
 }
 
 func plainList(v reflect.Value, depth int) (any, error) {

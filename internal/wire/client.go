@@ -194,9 +194,12 @@ func (c *Client) simple(ctx context.Context, m method, r request) (response, err
 
 // Create implements Node.
 func (c *Client) Create(ctx context.Context, seg atoll.SegmentID, epoch atoll.Epoch, blocks atoll.BlockNo) error {
-	r := request{seg: seg, epoch: epoch, block: blocks &^ Reserve}
+	r := request{seg: seg, epoch: epoch, block: blocks &^ (Reserve | Reclaim)}
 	if blocks&Reserve != 0 {
 		r.count = createReserve
+	}
+	if blocks&Reclaim != 0 {
+		r.count |= createReclaim
 	}
 	_, err := c.simple(ctx, mCreate, r)
 	return err
@@ -244,7 +247,7 @@ func (c *Client) Seal(ctx context.Context, seg atoll.SegmentID, epoch atoll.Epoc
 // error its contents are undefined.
 func (c *Client) Read(ctx context.Context, seg atoll.SegmentID, block atoll.BlockNo, dst []byte) error {
 	if len(dst)%atoll.BlockSize != 0 {
-		return c.at(mRead, seg, fmt.Errorf("%d bytes are no whole blocks: %w", len(dst), atoll.ErrInvalid))
+		return c.at(mRead, seg, fmt.Errorf("%d bytes are not a whole number of blocks: %w", len(dst), atoll.ErrInvalid))
 	}
 	for len(dst) > 0 {
 		p := dst[:min(len(dst), maxPayload)]

@@ -57,7 +57,8 @@ import (
 //	40     8  epoch
 //	48     4  block: offset of a batch, first block; CREATE, SEAL: blocks
 //	52     4  count: blocks to read, most bytes to FETCH, most entries, runs;
-//	          CREATE: flags, bit 0 = may use the reserve. Others 0, and ignored
+//	          CREATE: flags, bit 0 = may use the reserve, bit 1 = also the last
+//	          reserve. Others 0, and ignored
 //	56   8*n  DISCARD: runs, each block (4) and blocks (4)
 //
 // The body of their answers:
@@ -106,6 +107,7 @@ const (
 	flagSum = 1 << 0
 
 	createReserve = 1 << 0
+	createReclaim = 1 << 1
 )
 
 var (

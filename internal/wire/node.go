@@ -9,8 +9,12 @@ import (
 )
 
 // Reserve is added to the size of a segment that Create is to make, when it may
-// take the room that is kept for what frees space.
+// use the space that is kept for admitted writes (atoll.Reserves).
 const Reserve atoll.BlockNo = 1 << 31
+
+// Reclaim is added beside Reserve when the segment may also use the space that is kept
+// for what frees space. A node that does not know it goes by Reserve alone.
+const Reclaim atoll.BlockNo = 1 << 30
 
 // Node is a storage node as writers, readers and the controller see it: the
 // node itself when it lives in this process, or a connection to it. Both behave
@@ -27,8 +31,8 @@ type Node interface {
 
 	// Create makes an empty segment of at most blocks blocks. Making one that
 	// is there already and empty, under the same epoch, is no error. Durable on
-	// return. With the bit Reserve in blocks it may fill the disk beyond the
-	// high-water mark, up to atoll.ReservePercent. ErrFenced, ErrNoSpace
+	// return. With the bits Reserve and Reclaim in blocks it may fill the disk
+	// beyond the high-water mark. ErrFenced, ErrNoSpace
 	// (high-water mark), ErrReadOnly, ErrExist.
 	Create(ctx context.Context, seg atoll.SegmentID, epoch atoll.Epoch, blocks atoll.BlockNo) error
 

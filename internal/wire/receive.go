@@ -41,7 +41,7 @@ func (c *conn) receiveOne() error {
 		return err
 	}
 	if !h.reply {
-		return fmt.Errorf("a %v that is no answer: %w", h.method, atoll.ErrCorrupt)
+		return fmt.Errorf("a %v that is not a reply: %w", h.method, atoll.ErrCorrupt)
 	}
 	k := c.claim(&h)
 	if k == nil {

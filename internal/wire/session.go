@@ -540,9 +540,12 @@ func (c *session) perform(ctx context.Context, j *job, r *response) (buf *host.B
 	n, q := j.node, &j.req
 	switch j.method {
 	case mCreate:
-		blocks := q.block &^ Reserve
+		blocks := q.block &^ (Reserve | Reclaim)
 		if q.count&createReserve != 0 {
 			blocks |= Reserve
+		}
+		if q.count&createReclaim != 0 {
+			blocks |= Reclaim
 		}
 		r.err = n.Create(ctx, q.seg, q.epoch, blocks)
 	case mFence:

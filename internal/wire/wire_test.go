@@ -172,7 +172,7 @@ func TestCodes(t *testing.T) {
 func TestReserve(t *testing.T) {
 	r := newRig(t, "tcp", nil)
 	c := r.client(1)
-	for _, blocks := range []atoll.BlockNo{64, 64 | Reserve} {
+	for _, blocks := range []atoll.BlockNo{64, 64 | Reserve, 64 | Reserve | Reclaim} {
 		must(t, c.Create(ctxFor(t), seg1, 1, blocks))
 		n := r.nodes[1]
 		n.mu.Lock()

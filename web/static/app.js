@@ -71,7 +71,7 @@ function login(problem) {
   h('input', { name: 'password', type: 'password', placeholder: 'Password', 'aria-label': 'Password', autocomplete: 'current-password', required: true }), h('button', { class: 'main' }, 'Log in'))
   document.title = 'Log in · Atoll'
   fill(document.body, h('div', { id: 'login' }, h('img', { src: '/web/icon.svg', alt: '' }), h('h1', {}, 'Atoll'), form, error,
-    h('p', { class: 'soft' }, 'Or run ', h('code', {}, 'atoll console'), ' on the server: it prints an address that logs you in as root.')), h('div', { id: 'toasts' }))
+    h('p', { class: 'soft' }, 'Or run ', h('code', {}, 'atoll console'), ' on the server: it prints a URL that logs you in as root.')), h('div', { id: 'toasts' }))
 }
 
 // begin looks at the address. One of "atoll console" has a code behind the #, which no

@@ -1,7 +1,7 @@
 // Pages about the cluster as a whole.
 import { add, ago, ask, bytes, call, chart, command, count, every, fill, h, ms, quote, seconds, session, share, stream, toast, told, when } from './lib.js'
 
-const healthText = { healthy: 'Everything is well', degraded: 'Something is missing, nothing is lost', critical: 'This needs somebody now' }
+const healthText = { healthy: 'Healthy', degraded: 'Degraded, no data lost', critical: 'Critical: action required' }
 const healthClass = { healthy: 'ok', degraded: 'warn', critical: 'bad' }
 const keep = 150 // points of a chart
 
@@ -27,7 +27,7 @@ const capacity = s => {
   const free = Number(s.usableFreeBytes ?? 0)
   const used = total ? 1 - free / total : 0
   return [h('div', { class: 'big' }, bytes(free), h('span', { class: 'soft' }, ' free')), share([used, used > .9 ? 'bad' : used > .75 ? 'warn' : '']),
-    h('p', { class: 'soft' }, `of ${bytes(total)}, with the usual number of copies of everything`)]
+    h('p', { class: 'soft' }, `of ${bytes(total)}, at the default replica count`)]
 }
 
 const now = list => h('span', { class: 'soft' }, count(list.at(-1)), '/s')
@@ -44,28 +44,29 @@ export async function home(el, signal) {
   const rates = load()
   every(2, signal, async () => {
     const r = rates(await call('MemberService/GetLoad', {}, signal))
-    fill(ops, h('h2', {}, 'Operations of volumes'), chart(r.reads, r.writes), h('div', { class: 'key' }, h('span', {}, h('i', { class: 'a' }), 'read ', now(r.reads)), h('span', {}, h('i', { class: 'b' }), 'write ', now(r.writes))))
-    fill(speed, h('h2', {}, 'Bytes'), chart(r.out, r.in), h('div', { class: 'key' }, h('span', {}, h('i', { class: 'a' }), 'read ', h('span', { class: 'soft' }, bytes(r.out.at(-1)), '/s')),
+    fill(ops, h('h2', {}, 'Volume IOPS'), chart(r.reads, r.writes), h('div', { class: 'key' }, h('span', {}, h('i', { class: 'a' }), 'read ', now(r.reads)), h('span', {}, h('i', { class: 'b' }), 'write ', now(r.writes))))
+    fill(speed, h('h2', {}, 'Throughput'), chart(r.out, r.in), h('div', { class: 'key' }, h('span', {}, h('i', { class: 'a' }), 'read ', h('span', { class: 'soft' }, bytes(r.out.at(-1)), '/s')),
       h('span', {}, h('i', { class: 'b' }), 'write ', h('span', { class: 'soft' }, bytes(r.in.at(-1)), '/s'))))
   })
   return every(5, signal, async () => {
-    const [s, tasks] = await Promise.all([call('ClusterService/GetStatus', {}, signal), call('TaskService/ListTasks', {}, signal)])
-    fill(health, h('div', { class: 'big ' + healthClass[s.health] }, healthText[s.health] ?? s.health), (s.reasons ?? []).map(r => h('p', {}, r)), (s.notes ?? []).map(r => h('p', { class: 'soft' }, r)),
+    const s = await call('ClusterService/GetStatus', {}, signal)
+    fill(health, h('div', { class: 'big ' + healthClass[s.health] }, healthText[s.health] ?? s.health), (s.problems ?? []).map(p => h('p', { class: p.severity === 'note' ? 'soft' : '' }, p.text, h('br'), h('span', { class: 'soft' }, '→ ', p.fix))),
       h('p', { class: 'soft' }, `${s.nodesUp ?? 0} of ${s.nodesTotal ?? 0} nodes up · ${(s.processes ?? []).length} server${(s.processes ?? []).length === 1 ? '' : 's'} · version ${s.version}`),
-      s.repair && h('p', {}, `Copies are being made anew: ${bytes(s.repair.bytes)} to go`, s.repair.rate && `, ${bytes(s.repair.rate)}/s`, s.repair.left && `, about ${Math.ceil(seconds(s.repair.left) / 60)} min`))
-    fill(room, h('h2', {}, 'Room'), ...capacity(s))
-    const names = await call('NamespaceService/ListDirectory', { limit: 1 }, signal)
+      s.repair && h('p', {}, `Repair in progress: ${bytes(s.repair.bytes)} left`, s.repair.rate && `, ${bytes(s.repair.rate)}/s`, s.repair.left && `, about ${Math.ceil(seconds(s.repair.left) / 60)} min`))
+    fill(room, h('h2', {}, 'Capacity'), ...capacity(s))
+    if (s.stale) return // without a quorum the other calls would only time out
+    const [tasks, names] = await Promise.all([call('TaskService/ListTasks', {}, signal), call('NamespaceService/ListDirectory', { limit: 1 }, signal)])
     first.hidden = !!names.entries
     if (!names.entries) {
-      fill(first, h('h2', {}, 'First steps'), h('p', {}, 'Make a ', h('a', { href: '#volumes' }, 'volume'), ' (a disk), a ', h('a', { href: '#fs' }, 'file system'), ' or a ', h('a', { href: '#db' }, 'database'), ' here, or in a terminal:'),
+      fill(first, h('h2', {}, 'First steps'), h('p', {}, 'Create a ', h('a', { href: '#volumes' }, 'volume'), ' (a disk), a ', h('a', { href: '#fs' }, 'file system'), ' or a ', h('a', { href: '#db' }, 'database'), ' here, or in a terminal:'),
         command('atoll volume create disk1 10G'), command('atoll fs create photos'), command('redis-cli -p 6380 SET greeting hello'))
     }
     const busy = tasks.tasks ?? []
     work.hidden = !busy.length
-    fill(work, h('h2', {}, 'Work in the background'), busy.map(t => h('p', {}, t.what, ' ', h('span', { class: 'soft' }, t.total > 0 ? Math.floor(100 * (t.done ?? 0) / t.total) + '%' : ''), share([t.total > 0 ? (t.done ?? 0) / t.total : 0, '']))))
+    fill(work, h('h2', {}, 'Background tasks'), busy.map(t => h('p', {}, t.what, ' ', h('span', { class: 'soft' }, t.total > 0 ? Math.floor(100 * (t.done ?? 0) / t.total) + '%' : ''), share([t.total > 0 ? (t.done ?? 0) / t.total : 0, '']))))
     const list = []
     await stream('MemberService/ListEvents', { limit: 8 }, e => list.unshift(e), signal)
-    fill(news, h('div', { class: 'head' }, h('h2', { class: 'grow' }, 'What happened'), h('a', { href: '#events' }, 'All events')), eventTable(list))
+    fill(news, h('div', { class: 'head' }, h('h2', { class: 'grow' }, 'Recent events'), h('a', { href: '#events' }, 'All events')), eventTable(list))
   })
 }
 
@@ -97,7 +98,7 @@ export async function nodes(el, signal) {
   const box = h('div', { class: 'nodes' })
   const servers = h('div', { class: 'card' })
   add(el, h('div', { class: 'head' }, h('h1', { class: 'grow' }, 'Nodes'), h('button', { onclick: join }, 'Add a machine…')), box, h('p'), servers)
-  const set = (n, state) => call('ClusterService/SetNode', { id: n.id, state }).then(() => { toast(`Node ${n.id} is ${state} now.`, `atoll node ${state === 'draining' ? 'drain' : 'undrain'} ${n.id}`); return draw() }).catch(told)
+  const set = (n, state) => call('ClusterService/SetNode', { id: n.id, state }).then(() => { toast(`Node ${n.id} is now ${state}.`, `atoll node ${state === 'draining' ? 'drain' : 'undrain'} ${n.id}`); return draw() }).catch(told)
   const hurt = (n, fault) => call('DemoService/Inject', { node: n.id, fault }).then(r => { toast(r.message, `atoll demo ${fault} ${n.id}`); return draw() }).catch(told)
   const draw = async () => {
     const [s, list] = await Promise.all([call('ClusterService/GetStatus', {}, signal), call('ClusterService/ListNodes', {}, signal)])
@@ -106,9 +107,9 @@ export async function nodes(el, signal) {
       const well = n.up && n.condition === 'up'
       return h('div', { class: 'card node' + (well ? '' : n.up ? ' warn' : ' bad') }, h('div', { class: 'head' }, h('h2', { class: 'grow' }, 'Node ', n.id), h('span', { class: 'pill ' + (well ? 'ok' : n.up ? 'warn' : 'bad') }, n.condition)),
         share([used, used > .9 ? 'bad' : used > .75 ? 'warn' : '']), h('p', { class: 'soft' }, `${bytes(n.freeBytes)} of ${bytes(n.totalBytes)} free · ${n.segments ?? 0} segments`),
-        h('p', { class: 'soft' }, `${n.host}${n.rack ? ', rack ' + n.rack : ''}${seconds(n.appendP99) ? ' · writes take ' + ms(n.appendP99) : ''}`, n.errors > 0 && h('span', { class: 'bad' }, ` · ${n.errors} errors`)),
-        n.copyBytes > 0 && h('p', {}, `copies ${bytes(n.copyBytes)} still to take`), n.path && h('p', { class: 'soft mono n' }, n.path),
-        h('p', {}, n.state === 'draining' ? h('button', { onclick: () => set(n, 'active') }, 'Use again') : h('button', { onclick: () => set(n, 'draining') }, 'Drain'), ' ',
+        h('p', { class: 'soft' }, `${n.host}${n.rack ? ', rack ' + n.rack : ''}${seconds(n.appendP99) ? ' · p99 write latency ' + ms(n.appendP99) : ''}`, n.errors > 0 && h('span', { class: 'bad' }, ` · ${n.errors} errors`)),
+        n.copyBytes > 0 && h('p', {}, `${bytes(n.copyBytes)} left to copy to this node`), n.path && h('p', { class: 'soft mono n' }, n.path),
+        h('p', {}, n.state === 'draining' ? h('button', { onclick: () => set(n, 'active') }, 'Undrain') : h('button', { onclick: () => set(n, 'draining') }, 'Drain'), ' ',
           s.demo && (n.up ? ['kill', 'pause', 'slow', 'corrupt'].map(f => [h('button', { class: 'danger', onclick: () => hurt(n, f) }, f), ' ']) : h('button', { class: 'main', onclick: () => hurt(n, 'revive') }, 'revive'))))
     }))
     fill(servers, h('h2', {}, 'Servers'), h('div', { class: 'scroll' }, h('table', {}, h('thead', {}, h('tr', {}, ['Host', 'Roles', 'API', 'NBD', 'Version', 'Up'].map(t => h('th', {}, t)))),
@@ -120,7 +121,7 @@ export async function nodes(el, signal) {
 async function join() {
   try {
     const t = await call('ClusterService/CreateToken')
-    const box = ask({ title: 'Add a machine', note: 'Run this on it within the hour, with this server\'s address and a directory of its own on each disk. The token works once.', button: 'Done', run: () => {} })
+    const box = ask({ title: 'Add a machine', note: 'Run this on it within the hour, with this server\'s address and one --disk for each disk. The token can be used once.', button: 'Done', run: () => {} })
     box.querySelector('.note').after(command(`atoll server --join HOST:7400 --token ${t.token} --disk /mnt/a`))
   } catch (err) { told(err) }
 }
@@ -130,10 +131,10 @@ export async function trash(el, signal) {
   add(el, h('div', { class: 'head' }, h('h1', { class: 'grow' }, 'Trash')), box)
   const draw = async () => {
     const list = (await call('TrashService/ListTrash', {}, signal)).entries ?? []
-    const back = e => call('TrashService/RestoreTrash', { id: e.id }).then(r => { toast(`${r.path} is back.`, 'atoll trash restore ' + quote(e.path)); return draw() }).catch(told)
-    const purge = e => ask({ title: `Delete ${e.path} for good?`, note: 'Its data and all its versions are lost.', danger: true, button: 'Delete for good', run: async () => { await call('TrashService/PurgeTrash', { id: e.id }); await draw() } })
-    fill(box, list.length ? h('div', { class: 'scroll' }, h('table', {}, h('thead', {}, h('tr', {}, ['Name', 'Kind', 'Removed', 'Goes', ''].map(t => h('th', {}, t)))), h('tbody', {}, list.map(e => h('tr', {}, h('td', { class: 'n' }, e.path), h('td', {}, e.kind), h('td', {}, when(e.removed)),
-      h('td', {}, e.expires ? new Date(e.expires).toLocaleString() : 'never'), h('td', { class: 'acts' }, h('button', { class: 'link', onclick: () => back(e) }, 'Put back'), h('button', { class: 'link danger', onclick: () => purge(e) }, 'Delete'))))))) : h('p', { class: 'soft' }, 'The trash is empty. What is removed stays here for a day.'))
+    const back = e => call('TrashService/RestoreTrash', { id: e.id }).then(r => { toast(`Restored ${r.path}.`, 'atoll trash restore ' + quote(e.path)); return draw() }).catch(told)
+    const purge = e => ask({ title: `Permanently delete ${e.path}?`, note: 'Its data and all its versions are lost.', danger: true, button: 'Delete permanently', run: async () => { await call('TrashService/PurgeTrash', { id: e.id }); await draw() } })
+    fill(box, list.length ? h('div', { class: 'scroll' }, h('table', {}, h('thead', {}, h('tr', {}, ['Name', 'Kind', 'Removed', 'Expires', ''].map(t => h('th', {}, t)))), h('tbody', {}, list.map(e => h('tr', {}, h('td', { class: 'n' }, e.path), h('td', {}, e.kind), h('td', {}, when(e.removed)),
+      h('td', {}, e.expires ? new Date(e.expires).toLocaleString() : 'never'), h('td', { class: 'acts' }, h('button', { class: 'link', onclick: () => back(e) }, 'Restore'), h('button', { class: 'link danger', onclick: () => purge(e) }, 'Delete'))))))) : h('p', { class: 'soft' }, 'The trash is empty. Removed media stay here for a day by default.'))
   }
   return draw()
 }
@@ -144,23 +145,23 @@ export async function users(el, signal) {
     const list = (await call('UserService/ListUsers', {}, signal)).users ?? []
     const passwd = u => ask({ title: `Password of ${u.name}`, fields: [{ name: 'password', label: 'New password', type: 'password' }], run: async f => { await call('UserService/UpdateUser', { name: u.name, password: f.password }); toast('The password is changed.', 'atoll user passwd ' + quote(u.name)); await draw() } })
     const remove = u => ask({ title: `Remove the user ${u.name}?`, danger: true, button: 'Remove', run: async () => { await call('UserService/DeleteUser', { name: u.name }); toast(`${u.name} is removed.`, 'atoll user rm ' + quote(u.name)); await draw() } })
-    fill(box, h('table', {}, h('thead', {}, h('tr', {}, ['Name', 'May', 'Password', ''].map(t => h('th', {}, t)))), h('tbody', {}, list.map(u => h('tr', {}, h('td', { class: 'n' }, u.name), h('td', {}, u.admin ? 'everything' : 'use what is theirs'), h('td', {}, u.hasPassword ? 'set' : h('span', { class: 'soft' }, 'none')),
+    fill(box, h('table', {}, h('thead', {}, h('tr', {}, ['Name', 'Role', 'Password', ''].map(t => h('th', {}, t)))), h('tbody', {}, list.map(u => h('tr', {}, h('td', { class: 'n' }, u.name), h('td', {}, u.admin ? 'administrator' : 'user'), h('td', {}, u.hasPassword ? 'set' : h('span', { class: 'soft' }, 'none')),
       h('td', { class: 'acts' }, h('button', { class: 'link', onclick: () => passwd(u) }, 'Password…'), u.name !== 'root' && h('button', { class: 'link danger', onclick: () => remove(u) }, 'Remove')))))))
   }
-  const add = () => ask({
-    title: 'New user', fields: [{ name: 'name', label: 'Name' }, { name: 'password', label: 'Password', type: 'password' }, { name: 'admin', label: 'May', options: [['', 'use what is theirs'], ['yes', 'do everything']] }],
-    run: async f => { await call('UserService/CreateUser', { name: f.name, password: f.password, strict: true, admin: !!f.admin }); toast(`${f.name} is a user now.`, 'atoll user add ' + quote(f.name)); await draw() },
+  const create = () => ask({
+    title: 'New user', fields: [{ name: 'name', label: 'Name' }, { name: 'password', label: 'Password', type: 'password' }, { name: 'admin', label: 'Role', options: [['', 'user: own media only'], ['yes', 'administrator']] }],
+    run: async f => { await call('UserService/CreateUser', { name: f.name, password: f.password, strict: true, admin: !!f.admin }); toast(`Added user ${f.name}.`, 'atoll user add ' + quote(f.name)); await draw() },
   })
-  add(el, h('div', { class: 'head' }, h('h1', { class: 'grow' }, 'Users'), session.get()?.root && h('button', { class: 'main', onclick: add }, 'New user…')), box)
+  add(el, h('div', { class: 'head' }, h('h1', { class: 'grow' }, 'Users'), session.get()?.root && h('button', { class: 'main', onclick: create }, 'New user…')), box)
   return draw()
 }
 
 export async function settings(el, signal) {
-  const found = h('div', { class: 'card' }, h('h2', {}, 'Doctor'), h('p', { class: 'soft' }, 'Looking…'))
+  const found = h('div', { class: 'card' }, h('h2', {}, 'Doctor'), h('p', { class: 'soft' }, 'Checking…'))
   const box = h('div', { class: 'card' })
   add(el, h('div', { class: 'head' }, h('h1', { class: 'grow' }, 'Settings of this server')), found, box)
   const list = (await call('ClusterService/GetConfig', {}, signal)).settings ?? []
-  fill(box, h('h2', {}, 'Settings'), h('p', { class: 'soft' }, 'They come from flags, the environment or a file, and are read at the start.'), h('div', { class: 'scroll' }, h('table', {}, h('tbody', {}, list.map(s => h('tr', {}, h('td', { class: 'mono' }, s.key), h('td', { class: 'mono n' }, s.value || '–'), h('td', { class: 'soft' }, s.origin)))))))
+  fill(box, h('h2', {}, 'Settings'), h('p', { class: 'soft' }, 'They come from flags, the environment or a file, and are read at startup.'), h('div', { class: 'scroll' }, h('table', {}, h('tbody', {}, list.map(s => h('tr', {}, h('td', { class: 'mono' }, s.key), h('td', { class: 'mono n' }, s.value || '–'), h('td', { class: 'soft' }, s.origin)))))))
   const icon = { ok: ['✓', 'ok'], warn: ['!', 'warn'], fail: ['✗', 'bad'] }
   const r = await call('ClusterService/Diagnose', {}, signal)
   fill(found, h('h2', {}, 'Doctor'), (r.findings ?? []).map(f => h('p', {}, h('b', { class: icon[f.level]?.[1] }, icon[f.level]?.[0] ?? '?', ' '), f.what, f.fix && h('span', { class: 'soft' }, ' → ', f.fix))))

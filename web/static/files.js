@@ -16,21 +16,21 @@ export async function files(el, signal, at) {
   const r = await call('VersionService/ListVersions', { name: base }, signal)
   const past = (r.versions ?? []).filter(x => !x.deleting && !x.internal).reverse()
   const asOf = h('select', { 'aria-label': 'As of', onchange: () => { location.hash = link(asOf.value ? base + '@' + asOf.value : base, path) } },
-    h('option', { value: '' }, 'as it is now'), past.map(x => h('option', { value: x.name || x.number, selected: version === String(x.name || x.number) }, `as of ${x.name || x.number}, ${ago(x.time)}`)))
+    h('option', { value: '' }, 'current state'), past.map(x => h('option', { value: x.name || x.number, selected: version === String(x.name || x.number) }, `as of ${x.name || x.number}, ${ago(x.time)}`)))
 
   const put = async list => {
     for (const f of list) {
       toast(`${f.name}: sending ${bytes(f.size)}…`)
       try {
         await request('PUT', address(path + f.name), f)
-        toast(`${f.name} is stored on all copies.`, `atoll cp ${quote(f.name)} ${quote(name + ':' + path)}`)
+        toast(`${f.name} is stored on all replicas.`, `atoll cp ${quote(f.name)} ${quote(name + ':' + path)}`)
       } catch (err) { told(err) }
     }
     await draw().catch(told)
   }
   const pick = h('input', { type: 'file', multiple: true, hidden: true, onchange: () => put([...pick.files]) })
-  const folder = () => ask({ title: 'New directory', fields: [{ name: 'name', label: 'Name' }], run: async f => { await request('MKCOL', address(path + f.name)); toast('Made.', `atoll fs mkdir ${quote(name + ':' + path + f.name)}`); await draw() } })
-  const remove = e => ask({ title: `Delete ${e.path}?`, note: 'Versions that have it keep it.', danger: true, button: 'Delete', run: async () => { await request('DELETE', address(path + e.path)); toast(`${e.path} is deleted.`, `atoll fs rm -r ${quote(name + ':' + path + e.path)}`); await draw() } })
+  const folder = () => ask({ title: 'New directory', fields: [{ name: 'name', label: 'Name' }], run: async f => { await request('MKCOL', address(path + f.name)); toast('Directory created.', `atoll fs mkdir ${quote(name + ':' + path + f.name)}`); await draw() } })
+  const remove = e => ask({ title: `Delete ${e.path}?`, note: 'Existing versions keep it.', danger: true, button: 'Delete', run: async () => { await request('DELETE', address(path + e.path)); toast(`${e.path} is deleted.`, `atoll fs rm -r ${quote(name + ':' + path + e.path)}`); await draw() } })
 
   const row = e => {
     const dir = e.type === 'dir'

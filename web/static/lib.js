@@ -87,7 +87,7 @@ export async function stream(method, message, each, signal) {
 export async function lines(path, signal) {
   const text = await (await request('GET', path, undefined, {}, signal)).text()
   const all = text.trim().split('\n').map(l => JSON.parse(l))
-  if (!all.pop()?.done) throw new Problem('the answer was cut short; try again')
+  if (!all.pop()?.done) throw new Problem('the response was truncated; retry')
   return all.map(l => l.v)
 }
 

@@ -4,9 +4,9 @@ import { add, ask, bytes, call, command, every, fill, h, parseSize, quote, strea
 const kinds = {
   volume: { title: 'Volumes', one: 'volume', cli: 'volume', none: 'A volume is a disk for virtual machines and programs, over NBD.' },
   fs: { title: 'File systems', one: 'file system', cli: 'fs', none: 'A file system is mounted, or used here and over HTTP.' },
-  db: { title: 'Databases', one: 'database', cli: 'db', none: 'A database speaks Redis’s protocol, and keeps every write on all copies.' },
+  db: { title: 'Databases', one: 'database', cli: 'db', none: 'A database speaks Redis’s protocol, and keeps every write on all replicas.' },
 }
-const kept = r => (r ?? '').replace('replicas=', '').replace(/^(\d+)$/, '$1 copies').replace('ec=', 'coded ')
+const kept = r => (r ?? '').replace('replicas=', '').replace(/^(\d+)$/, 'replicas: $1').replace('ec=', 'erasure coded ')
 const link = name => '#medium/' + encodeURIComponent(name)
 
 export async function media(el, signal, kind) {
@@ -16,11 +16,11 @@ export async function media(el, signal, kind) {
   let list = []
   const draw = () => {
     const some = list.filter(v => v.name.toLowerCase().includes(find.value.toLowerCase()))
-    const head = kind === 'volume' ? ['Name', 'Size', 'Used', 'Versions', 'Kept', 'Clients', 'Made'] : ['Name', 'Used', 'Versions', 'Kept', 'Owner', 'Made']
+    const head = kind === 'volume' ? ['Name', 'Size', 'Used', 'Versions', 'Redundancy', 'Clients', 'Created'] : ['Name', 'Used', 'Versions', 'Redundancy', 'Owner', 'Created']
     const row = v => [h('td', { class: 'n' }, h('a', { href: link(v.name) }, v.name)), kind === 'volume' && h('td', { class: 'r' }, bytes(v.sizeBytes)), h('td', { class: 'r' }, v.mappedBytes === undefined ? '–' : bytes(v.mappedBytes)),
       h('td', { class: 'r' }, v.versions ?? '–'), h('td', {}, kept(v.redundancy)), kind === 'volume' ? h('td', { class: 'r' }, v.connections ?? 0) : h('td', {}, v.owner), h('td', {}, when(v.created))]
     const right = ['Size', 'Used', 'Versions', 'Clients']
-    fill(box, some.length ? h('div', { class: 'scroll' }, h('table', {}, h('thead', {}, h('tr', {}, head.map(t => h('th', { class: right.includes(t) ? 'r' : '' }, t)))), h('tbody', {}, some.map(v => h('tr', {}, row(v)))))) : h('p', { class: 'soft' }, list.length ? 'None has such a name.' : 'None yet. ' + k.none))
+    fill(box, some.length ? h('div', { class: 'scroll' }, h('table', {}, h('thead', {}, h('tr', {}, head.map(t => h('th', { class: right.includes(t) ? 'r' : '' }, t)))), h('tbody', {}, some.map(v => h('tr', {}, row(v)))))) : h('p', { class: 'soft' }, list.length ? 'No name matches.' : 'None yet. ' + k.none))
   }
   const load = async () => {
     const all = []
@@ -35,11 +35,11 @@ export async function media(el, signal, kind) {
   }
   const create = () => ask({
     title: `New ${k.one}`, button: 'Create',
-    fields: [{ name: 'name', label: 'Name' }, kind === 'volume' && { name: 'size', label: 'Size (room is taken as it is written)', value: '10G' },
-      { name: 'redundancy', label: 'Kept as', options: [['', 'copies, as many as usual'], ['replicas=3', '3 copies'], ['replicas=2', '2 copies'], ['replicas=1', '1 copy: lost with its disk'], ['ec=2+1', 'coded 2+1: any one node may go'], ['ec=4+2', 'coded 4+2: any two nodes may go']] }].filter(Boolean),
+    fields: [{ name: 'name', label: 'Name' }, kind === 'volume' && { name: 'size', label: 'Size (thin-provisioned)', value: '10G' },
+      { name: 'redundancy', label: 'Redundancy', options: [['', 'default replica count'], ['replicas=3', '3 replicas'], ['replicas=2', '2 replicas'], ['replicas=1', '1 replica: no redundancy'], ['ec=2+1', 'erasure coded 2+1: tolerates one node failure'], ['ec=4+2', 'erasure coded 4+2: tolerates two node failures']] }].filter(Boolean),
     run: async f => {
       const v = await call('VolumeService/CreateVolume', { name: f.name, kind, redundancy: f.redundancy, sizeBytes: kind === 'volume' ? parseSize(f.size) : undefined })
-      toast(`${v.name} is there.`, `atoll ${k.cli} create ${quote(f.name)}${kind === 'volume' ? ' ' + f.size : ''}${f.redundancy ? ' --redundancy ' + f.redundancy : ''}`)
+      toast(`Created ${v.name}.`, `atoll ${k.cli} create ${quote(f.name)}${kind === 'volume' ? ' ' + f.size : ''}${f.redundancy ? ' --redundancy ' + f.redundancy : ''}`)
       location.hash = link(v.name)
     },
   })
@@ -86,54 +86,54 @@ export async function medium(el, signal, name) {
   const use = h('div', { class: 'card' })
   const past = h('div', { class: 'card' })
   const strip = h('canvas', { class: 'strip', width: 512, height: 1, role: 'img', 'aria-label': 'Which parts hold data' })
-  const note = h('span', { class: 'soft' }, 'Looking…')
+  const note = h('span', { class: 'soft' }, 'Loading…')
   const since = h('select', { 'aria-label': 'Compare with', onchange: () => look() })
-  const parts = h('div', { class: 'card', hidden: true }, h('div', { class: 'head' }, h('h2', { class: 'grow' }, 'From first to last byte'), note, since), strip)
+  const parts = h('div', { class: 'card', hidden: true }, h('div', { class: 'head' }, h('h2', { class: 'grow' }, 'Allocation map'), note, since), strip)
   add(el, head, h('div', { class: 'cards' }, facts, use), parts, past)
   let v
   const look = () => map(strip, note, name, since.value, Number(v.sizeBytes), signal).catch(told)
 
   const did = async (text, cli) => { toast(text, cli); await draw() }
   const backup = () => ask({
-    title: `Back up ${name}`, note: 'Takes milliseconds, whatever the size, and disturbs nobody.', button: 'Back up',
+    title: `Snapshot ${name}`, note: 'Creates a version in milliseconds, whatever the size, while clients keep running.', button: 'Snapshot',
     fields: [{ name: 'name', label: 'Name of the version', optional: true, hint: 'only a number' }, { name: 'memo', label: 'Note', optional: true }],
     run: async f => {
       const r = await call('VersionService/CreateVersion', { media: [name], name: f.name, memo: f.memo })
-      await did(`${name}@${r.versions[0].number} is made.`, `atoll backup ${quote(name)}${f.name ? ' --name ' + quote(f.name) : ''}${f.memo ? ' -m ' + quote(f.memo) : ''}`)
+      await did(`Created ${name}@${r.versions[0].number}.`, `atoll backup ${quote(name)}${f.name ? ' --name ' + quote(f.name) : ''}${f.memo ? ' -m ' + quote(f.memo) : ''}`)
     },
   })
   const id = x => `${name}@${x.name || x.number}`
-  const clone = x => ask({ title: `Clone ${id(x)}`, note: 'Nothing is copied. The clone lives on when this one is deleted.', button: 'Clone', fields: [{ name: 'to', label: 'Name of the clone' }], run: async f => {
+  const clone = x => ask({ title: `Clone ${id(x)}`, note: 'Nothing is copied. The clone survives the deletion of its parent.', button: 'Clone', fields: [{ name: 'to', label: 'Name of the clone' }], run: async f => {
     await call('VersionService/CloneVersion', { source: id(x), name: f.to })
-    toast(`${f.to} is there.`, `atoll clone ${quote(id(x))} ${quote(f.to)}`)
+    toast(`Created ${f.to}.`, `atoll clone ${quote(id(x))} ${quote(f.to)}`)
     location.hash = link(f.to)
   } })
-  const restore = x => ask({ title: `Take ${name} back to ${id(x)}?`, note: 'What it is now is kept as a version first. Programs that use it should be stopped.', danger: true, button: 'Restore', run: async () => {
+  const restore = x => ask({ title: `Roll ${name} back to ${id(x)}?`, note: 'The current state is saved as a version first. Stop the programs that use it.', danger: true, button: 'Restore', run: async () => {
     await call('VersionService/RestoreVersion', { name: id(x), backup: true })
-    await did(`${name} is as it was then.`, `atoll restore ${quote(id(x))}`)
+    await did(`Restored ${id(x)}.`, `atoll restore ${quote(id(x))}`)
   } })
-  const release = x => call('VersionService/ReleaseVersion', { name: id(x) }).then(() => did(`${name}@release is this version now.`, `atoll release ${quote(id(x))}`)).catch(told)
-  const forget = x => ask({ title: `Delete ${id(x)}?`, note: 'Clones of it go on.', danger: true, button: 'Delete', run: async () => { await call('VersionService/DeleteVersion', { name: id(x) }); await did(`${id(x)} is deleted.`, `atoll snap rm ${quote(id(x))}`) } })
-  const remove = () => ask({ title: `Remove ${name}?`, note: 'It goes to the trash, from where it can be put back for a day.', danger: true, button: 'Remove', run: async () => {
+  const release = x => call('VersionService/ReleaseVersion', { name: id(x) }).then(() => did(`${name}@release now points to this version.`, `atoll release ${quote(id(x))}`)).catch(told)
+  const forget = x => ask({ title: `Delete ${id(x)}?`, note: 'Its clones are not affected.', danger: true, button: 'Delete', run: async () => { await call('VersionService/DeleteVersion', { name: id(x) }); await did(`${id(x)} is deleted.`, `atoll snap rm ${quote(id(x))}`) } })
+  const remove = () => ask({ title: `Remove ${name}?`, note: 'It moves to the trash, where it can be restored for a day by default.', danger: true, button: 'Remove', run: async () => {
     await call('TrashService/MoveToTrash', { name })
     toast(`${name} is in the trash.`, `atoll ${kinds[v.kind].cli} rm ${quote(name)}`)
     location.hash = v.kind === 'volume' ? 'volumes' : v.kind
   } })
-  const resize = () => ask({ title: `Size of ${name}`, fields: [{ name: 'size', label: 'New size', value: bytes(v.sizeBytes).replace(' ', '').replace('iB', '') }], run: async f => { await call('VolumeService/ResizeVolume', { name, sizeBytes: parseSize(f.size) }); await did(`${name} has ${f.size} now.`, `atoll volume resize ${quote(name)} ${f.size}`) } })
+  const resize = () => ask({ title: `Size of ${name}`, fields: [{ name: 'size', label: 'New size', value: bytes(v.sizeBytes).replace(' ', '').replace('iB', '') }], run: async f => { await call('VolumeService/ResizeVolume', { name, sizeBytes: parseSize(f.size) }); await did(`Resized ${name} to ${f.size}.`, `atoll volume resize ${quote(name)} ${f.size}`) } })
 
   const draw = async () => {
     v = await call('VolumeService/GetVolume', { name }, signal)
     const r = await call('VersionService/ListVersions', { name }, signal)
     const list = (r.versions ?? []).filter(x => !x.deleting && !x.internal).reverse()
     const k = kinds[v.kind]
-    fill(head, h('h1', { class: 'grow' }, h('span', { class: 'soft' }, k.one, ' '), name), v.kind === 'fs' && h('a', { class: 'button', href: '#files/' + encodeURIComponent(name + ':/') }, 'Files'), v.kind === 'volume' && h('button', { onclick: resize }, 'Resize…'), h('button', { class: 'danger', onclick: remove }, 'Remove…'), h('button', { class: 'main', onclick: backup }, 'Back up…'))
+    fill(head, h('h1', { class: 'grow' }, h('span', { class: 'soft' }, k.one, ' '), name), v.kind === 'fs' && h('a', { class: 'button', href: '#files/' + encodeURIComponent(name + ':/') }, 'Files'), v.kind === 'volume' && h('button', { onclick: resize }, 'Resize…'), h('button', { class: 'danger', onclick: remove }, 'Remove…'), h('button', { class: 'main', onclick: backup }, 'Snapshot…'))
     const fact = (t, d) => d !== undefined && d !== '' && [h('dt', {}, t), h('dd', {}, d)]
-    fill(facts, h('dl', { class: 'facts' }, v.kind === 'volume' && fact('Size', bytes(v.sizeBytes)), fact('Holds', v.mappedBytes === undefined ? 'not in use now' : bytes(v.mappedBytes)), fact('Kept as', kept(v.redundancy)),
-      fact('On all nodes', v.rawBytes && bytes(v.rawBytes)), fact('Owner', v.owner), fact('Server', v.server), fact('Clients', v.connections), fact('Clone of', v.parent), fact('Schedule', v.schedule), fact('About', v.description), fact('Made', when(v.created))))
-    fill(use, h('h2', {}, 'Use it'), doors(v))
+    fill(facts, h('dl', { class: 'facts' }, v.kind === 'volume' && fact('Size', bytes(v.sizeBytes)), fact('Used', v.mappedBytes === undefined ? 'unknown while closed' : bytes(v.mappedBytes)), fact('Redundancy', kept(v.redundancy)),
+      fact('Raw usage', v.rawBytes && bytes(v.rawBytes)), fact('Owner', v.owner), fact('Primary', v.server), fact('Clients', v.connections), fact('Clone of', v.parent), fact('Schedule', v.schedule), fact('Description', v.description), fact('Created', when(v.created))))
+    fill(use, h('h2', {}, 'Connect'), doors(v))
     fill(past, h('h2', {}, 'Versions'), list.length ? h('div', { class: 'scroll' }, h('table', {}, h('tbody', {}, list.map(x => h('tr', {}, h('td', { class: 'r soft' }, x.number), h('td', { class: 'n' }, h('b', {}, x.name || '–'), ' ', x.last && h('span', { class: 'pill soft' }, 'last'), ' ', x.release && h('span', { class: 'pill ok' }, 'release'), x.memo && h('div', { class: 'soft' }, x.memo), x.children && h('div', { class: 'soft' }, 'clones: ', x.children.join(', '))),
       h('td', {}, when(x.time)), h('td', { class: 'r' }, bytes(x.usedBytes)), h('td', { class: 'acts' }, v.kind === 'fs' && h('a', { href: '#files/' + encodeURIComponent(id(x) + ':/') }, 'Files'), h('button', { class: 'link', onclick: () => clone(x) }, 'Clone'), h('button', { class: 'link', onclick: () => restore(x) }, 'Restore'),
-        !x.release && h('button', { class: 'link', onclick: () => release(x) }, 'Release'), h('button', { class: 'link danger', onclick: () => forget(x) }, 'Delete'))))))) : h('p', { class: 'soft' }, 'None yet. Back up to make one.'))
+        !x.release && h('button', { class: 'link', onclick: () => release(x) }, 'Release'), h('button', { class: 'link danger', onclick: () => forget(x) }, 'Delete'))))))) : h('p', { class: 'soft' }, 'None yet. Take a snapshot to create one.'))
     parts.hidden = v.kind !== 'volume'
     const was = since.value
     fill(since, h('option', { value: '' }, 'all data'), ...list.map(x => h('option', { value: x.name || x.number }, 'changed since ', x.name || x.number)))

@@ -142,15 +142,25 @@ type GetStatusResponse struct {
 	Demo             bool                   `protobuf:"varint,14,opt,name=demo,proto3" json:"demo,omitempty"`
 	Now              *timestamppb.Timestamp `protobuf:"bytes,15,opt,name=now,proto3" json:"now,omitempty"`
 	Trashed          int32                  `protobuf:"varint,16,opt,name=trashed,proto3" json:"trashed,omitempty"`                         // media in the trash
-	TrashBytes       int64                  `protobuf:"varint,17,opt,name=trash_bytes,json=trashBytes,proto3" json:"trash_bytes,omitempty"` // in their segments, one copy, as far as known
+	TrashBytes       int64                  `protobuf:"varint,17,opt,name=trash_bytes,json=trashBytes,proto3" json:"trash_bytes,omitempty"` // in their segments, one replica, as far as known
 	Repair           *Repair                `protobuf:"bytes,19,opt,name=repair,proto3" json:"repair,omitempty"`
 	Scrub            *Scrub                 `protobuf:"bytes,20,opt,name=scrub,proto3" json:"scrub,omitempty"`
 	Notes            []string               `protobuf:"bytes,21,rep,name=notes,proto3" json:"notes,omitempty"` // what could be better, and takes nothing from health
 	Kept             []*KeptMedium          `protobuf:"bytes,18,rep,name=kept,proto3" json:"kept,omitempty"`   // deleted media whose data clones still need; the first of many
 	FileSystems      int32                  `protobuf:"varint,22,opt,name=file_systems,json=fileSystems,proto3" json:"file_systems,omitempty"`
 	Databases        int32                  `protobuf:"varint,23,opt,name=databases,proto3" json:"databases,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	Problems         []*Problem             `protobuf:"bytes,24,rep,name=problems,proto3" json:"problems,omitempty"` // the worst first; reasons and notes are their texts
+	// The answering server cannot read the catalog: nodes, servers and space are as it
+	// last knew them, and media are not counted.
+	Stale             bool  `protobuf:"varint,25,opt,name=stale,proto3" json:"stale,omitempty"`
+	DefaultReplicas   int32 `protobuf:"varint,26,opt,name=default_replicas,json=defaultReplicas,proto3" json:"default_replicas,omitempty"`         // that usable space is computed with
+	MediaBelowDefault int32 `protobuf:"varint,27,opt,name=media_below_default,json=mediaBelowDefault,proto3" json:"media_below_default,omitempty"` // replicated media with fewer replicas than that
+	// Of raw_total_bytes; what is left of it is free.
+	RawUsedBytes        int64 `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
+	RawReservedBytes    int64 `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
+	RawReclaimableBytes int64 `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *GetStatusResponse) Reset() {
@@ -344,6 +354,132 @@ func (x *GetStatusResponse) GetDatabases() int32 {
 	return 0
 }
 
+func (x *GetStatusResponse) GetProblems() []*Problem {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
+}
+
+func (x *GetStatusResponse) GetDefaultReplicas() int32 {
+	if x != nil {
+		return x.DefaultReplicas
+	}
+	return 0
+}
+
+func (x *GetStatusResponse) GetMediaBelowDefault() int32 {
+	if x != nil {
+		return x.MediaBelowDefault
+	}
+	return 0
+}
+
+func (x *GetStatusResponse) GetRawUsedBytes() int64 {
+	if x != nil {
+		return x.RawUsedBytes
+	}
+	return 0
+}
+
+func (x *GetStatusResponse) GetRawReservedBytes() int64 {
+	if x != nil {
+		return x.RawReservedBytes
+	}
+	return 0
+}
+
+func (x *GetStatusResponse) GetRawReclaimableBytes() int64 {
+	if x != nil {
+		return x.RawReclaimableBytes
+	}
+	return 0
+}
+
+// Problem is one thing that is wrong with the cluster.
+type Problem struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Code          string                 `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"`         // stable, such as node-down; docs/admin/monitoring.md lists them
+	Severity      string                 `protobuf:"bytes,2,opt,name=severity,proto3" json:"severity,omitempty"` // critical, degraded or note
+	Object        string                 `protobuf:"bytes,3,opt,name=object,proto3" json:"object,omitempty"`     // what it is about, if there can be several of a code
+	Text          string                 `protobuf:"bytes,4,opt,name=text,proto3" json:"text,omitempty"`
+	Fix           string                 `protobuf:"bytes,5,opt,name=fix,proto3" json:"fix,omitempty"` // what to do, with the command
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Problem) Reset() {
+	*x = Problem{}
+	mi := &file_atoll_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Problem) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Problem) ProtoMessage() {}
+
+func (x *Problem) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Problem.ProtoReflect.Descriptor instead.
+func (*Problem) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Problem) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *Problem) GetSeverity() string {
+	if x != nil {
+		return x.Severity
+	}
+	return ""
+}
+
+func (x *Problem) GetObject() string {
+	if x != nil {
+		return x.Object
+	}
+	return ""
+}
+
+func (x *Problem) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *Problem) GetFix() string {
+	if x != nil {
+		return x.Fix
+	}
+	return ""
+}
+
 // Repair is how far the replacement of members of copysets is.
 type Repair struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -359,7 +495,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_atoll_proto_msgTypes[3]
+	mi := &file_atoll_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -371,7 +507,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[3]
+	mi := &file_atoll_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -384,7 +520,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{3}
+	return file_atoll_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Repair) GetMoves() int32 {
@@ -429,13 +565,13 @@ func (x *Repair) GetLeft() *durationpb.Duration {
 	return nil
 }
 
-// Scrub is how far the nodes are with verifying their copies in turn, all together.
+// Scrub is how far the nodes are with scrubbing, in total.
 type Scrub struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Nodes         int32                  `protobuf:"varint,1,opt,name=nodes,proto3" json:"nodes,omitempty"`                    // at it now
+	Nodes         int32                  `protobuf:"varint,1,opt,name=nodes,proto3" json:"nodes,omitempty"`                    // scrubbing now
 	Bytes         int64                  `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`                    // these have verified in this round
 	OfBytes       int64                  `protobuf:"varint,3,opt,name=of_bytes,json=ofBytes,proto3" json:"of_bytes,omitempty"` // that they hold
-	Damaged       int64                  `protobuf:"varint,4,opt,name=damaged,proto3" json:"damaged,omitempty"`                // blocks found so in the latest rounds of all nodes
+	Damaged       int64                  `protobuf:"varint,4,opt,name=damaged,proto3" json:"damaged,omitempty"`                // damaged blocks found in the latest pass of all nodes
 	Repaired      int64                  `protobuf:"varint,5,opt,name=repaired,proto3" json:"repaired,omitempty"`              // of these
 	Oldest        *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=oldest,proto3" json:"oldest,omitempty"`                   // end of the last whole round where that is longest ago; absent when some had none
 	unknownFields protoimpl.UnknownFields
@@ -444,7 +580,7 @@ type Scrub struct {
 
 func (x *Scrub) Reset() {
 	*x = Scrub{}
-	mi := &file_atoll_proto_msgTypes[4]
+	mi := &file_atoll_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -456,7 +592,7 @@ func (x *Scrub) String() string {
 func (*Scrub) ProtoMessage() {}
 
 func (x *Scrub) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[4]
+	mi := &file_atoll_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -469,7 +605,7 @@ func (x *Scrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrub.ProtoReflect.Descriptor instead.
 func (*Scrub) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{4}
+	return file_atoll_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Scrub) GetNodes() int32 {
@@ -519,7 +655,7 @@ type KeptMedium struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`     // the last one it had
-	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`  // that it takes, one copy, as of the last look; 0 = not known yet
+	Bytes         int64                  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`  // that it takes, one replica, as of the last look; 0 = not known yet
 	Clones        []string               `protobuf:"bytes,4,rep,name=clones,proto3" json:"clones,omitempty"` // that need it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -527,7 +663,7 @@ type KeptMedium struct {
 
 func (x *KeptMedium) Reset() {
 	*x = KeptMedium{}
-	mi := &file_atoll_proto_msgTypes[5]
+	mi := &file_atoll_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -539,7 +675,7 @@ func (x *KeptMedium) String() string {
 func (*KeptMedium) ProtoMessage() {}
 
 func (x *KeptMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[5]
+	mi := &file_atoll_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -552,7 +688,7 @@ func (x *KeptMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptMedium.ProtoReflect.Descriptor instead.
 func (*KeptMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{5}
+	return file_atoll_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *KeptMedium) GetId() string {
@@ -595,7 +731,7 @@ type Process struct {
 	Version       string                 `protobuf:"bytes,8,opt,name=version,proto3" json:"version,omitempty"`
 	Started       *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=started,proto3" json:"started,omitempty"`
 	Answering     bool                   `protobuf:"varint,10,opt,name=answering,proto3" json:"answering,omitempty"` // this is the process that answers
-	Media         int32                  `protobuf:"varint,11,opt,name=media,proto3" json:"media,omitempty"`         // that it owns, as of some seconds ago
+	Media         int32                  `protobuf:"varint,11,opt,name=media,proto3" json:"media,omitempty"`         // that it is the primary of, as of some seconds ago
 	Work          int64                  `protobuf:"varint,12,opt,name=work,proto3" json:"work,omitempty"`           // about requests a second to these, large ones counting as several
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -603,7 +739,7 @@ type Process struct {
 
 func (x *Process) Reset() {
 	*x = Process{}
-	mi := &file_atoll_proto_msgTypes[6]
+	mi := &file_atoll_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -615,7 +751,7 @@ func (x *Process) String() string {
 func (*Process) ProtoMessage() {}
 
 func (x *Process) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[6]
+	mi := &file_atoll_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -628,7 +764,7 @@ func (x *Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Process.ProtoReflect.Descriptor instead.
 func (*Process) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{6}
+	return file_atoll_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Process) GetId() string {
@@ -723,7 +859,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_atoll_proto_msgTypes[7]
+	mi := &file_atoll_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -735,7 +871,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[7]
+	mi := &file_atoll_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -748,7 +884,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{7}
+	return file_atoll_proto_rawDescGZIP(), []int{8}
 }
 
 type ListNodesResponse struct {
@@ -760,7 +896,7 @@ type ListNodesResponse struct {
 
 func (x *ListNodesResponse) Reset() {
 	*x = ListNodesResponse{}
-	mi := &file_atoll_proto_msgTypes[8]
+	mi := &file_atoll_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -772,7 +908,7 @@ func (x *ListNodesResponse) String() string {
 func (*ListNodesResponse) ProtoMessage() {}
 
 func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[8]
+	mi := &file_atoll_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -785,7 +921,7 @@ func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListNodesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{8}
+	return file_atoll_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListNodesResponse) GetNodes() []*Node {
@@ -819,18 +955,18 @@ type Node struct {
 	CopyBytes     int64                  `protobuf:"varint,20,opt,name=copy_bytes,json=copyBytes,proto3" json:"copy_bytes,omitempty"` // it still has to copy for that, as far as listed
 	CopiedBytes   int64                  `protobuf:"varint,21,opt,name=copied_bytes,json=copiedBytes,proto3" json:"copied_bytes,omitempty"`
 	CopyRate      int64                  `protobuf:"varint,22,opt,name=copy_rate,json=copyRate,proto3" json:"copy_rate,omitempty"`          // bytes a second
-	CopyWaiting   int32                  `protobuf:"varint,23,opt,name=copy_waiting,json=copyWaiting,proto3" json:"copy_waiting,omitempty"` // segments whose owner has to settle them first
+	CopyWaiting   int32                  `protobuf:"varint,23,opt,name=copy_waiting,json=copyWaiting,proto3" json:"copy_waiting,omitempty"` // segments that their primary has to seal first
 	CopyError     string                 `protobuf:"bytes,24,opt,name=copy_error,json=copyError,proto3" json:"copy_error,omitempty"`
-	StrayBytes    int64                  `protobuf:"varint,25,opt,name=stray_bytes,json=strayBytes,proto3" json:"stray_bytes,omitempty"` // copies that are to go
+	StrayBytes    int64                  `protobuf:"varint,25,opt,name=stray_bytes,json=strayBytes,proto3" json:"stray_bytes,omitempty"` // of replicas that are to be evicted
 	DownSince     *timestamppb.Timestamp `protobuf:"bytes,26,opt,name=down_since,json=downSince,proto3" json:"down_since,omitempty"`
-	Heir          uint32                 `protobuf:"varint,27,opt,name=heir,proto3" json:"heir,omitempty"` // takes its place while it is drained
+	Heir          uint32                 `protobuf:"varint,27,opt,name=heir,proto3" json:"heir,omitempty"` // its replacement while it is drained
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_atoll_proto_msgTypes[9]
+	mi := &file_atoll_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -842,7 +978,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[9]
+	mi := &file_atoll_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -855,7 +991,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{9}
+	return file_atoll_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Node) GetId() uint32 {
@@ -1051,14 +1187,14 @@ type SetNodeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"` // active, draining or removed
-	Heir          uint32                 `protobuf:"varint,3,opt,name=heir,proto3" json:"heir,omitempty"`  // of a draining node: the one to take its place where that can be
+	Heir          uint32                 `protobuf:"varint,3,opt,name=heir,proto3" json:"heir,omitempty"`  // of a draining node: its preferred replacement
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetNodeRequest) Reset() {
 	*x = SetNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[10]
+	mi := &file_atoll_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1070,7 +1206,7 @@ func (x *SetNodeRequest) String() string {
 func (*SetNodeRequest) ProtoMessage() {}
 
 func (x *SetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[10]
+	mi := &file_atoll_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1083,7 +1219,7 @@ func (x *SetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{10}
+	return file_atoll_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SetNodeRequest) GetId() uint32 {
@@ -1116,7 +1252,7 @@ type AddDiskRequest struct {
 
 func (x *AddDiskRequest) Reset() {
 	*x = AddDiskRequest{}
-	mi := &file_atoll_proto_msgTypes[11]
+	mi := &file_atoll_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1128,7 +1264,7 @@ func (x *AddDiskRequest) String() string {
 func (*AddDiskRequest) ProtoMessage() {}
 
 func (x *AddDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[11]
+	mi := &file_atoll_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1141,7 +1277,7 @@ func (x *AddDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddDiskRequest.ProtoReflect.Descriptor instead.
 func (*AddDiskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{11}
+	return file_atoll_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AddDiskRequest) GetPath() string {
@@ -1159,7 +1295,7 @@ type GetConfigRequest struct {
 
 func (x *GetConfigRequest) Reset() {
 	*x = GetConfigRequest{}
-	mi := &file_atoll_proto_msgTypes[12]
+	mi := &file_atoll_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1171,7 +1307,7 @@ func (x *GetConfigRequest) String() string {
 func (*GetConfigRequest) ProtoMessage() {}
 
 func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[12]
+	mi := &file_atoll_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1184,7 +1320,7 @@ func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{12}
+	return file_atoll_proto_rawDescGZIP(), []int{13}
 }
 
 type GetConfigResponse struct {
@@ -1196,7 +1332,7 @@ type GetConfigResponse struct {
 
 func (x *GetConfigResponse) Reset() {
 	*x = GetConfigResponse{}
-	mi := &file_atoll_proto_msgTypes[13]
+	mi := &file_atoll_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1344,7 @@ func (x *GetConfigResponse) String() string {
 func (*GetConfigResponse) ProtoMessage() {}
 
 func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[13]
+	mi := &file_atoll_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1357,7 @@ func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{13}
+	return file_atoll_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetConfigResponse) GetSettings() []*Setting {
@@ -1242,7 +1378,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_atoll_proto_msgTypes[14]
+	mi := &file_atoll_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1254,7 +1390,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[14]
+	mi := &file_atoll_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1267,7 +1403,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{14}
+	return file_atoll_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Setting) GetKey() string {
@@ -1299,7 +1435,7 @@ type DiagnoseRequest struct {
 
 func (x *DiagnoseRequest) Reset() {
 	*x = DiagnoseRequest{}
-	mi := &file_atoll_proto_msgTypes[15]
+	mi := &file_atoll_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1311,7 +1447,7 @@ func (x *DiagnoseRequest) String() string {
 func (*DiagnoseRequest) ProtoMessage() {}
 
 func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[15]
+	mi := &file_atoll_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1324,7 +1460,7 @@ func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseRequest.ProtoReflect.Descriptor instead.
 func (*DiagnoseRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{15}
+	return file_atoll_proto_rawDescGZIP(), []int{16}
 }
 
 type DiagnoseResponse struct {
@@ -1336,7 +1472,7 @@ type DiagnoseResponse struct {
 
 func (x *DiagnoseResponse) Reset() {
 	*x = DiagnoseResponse{}
-	mi := &file_atoll_proto_msgTypes[16]
+	mi := &file_atoll_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1348,7 +1484,7 @@ func (x *DiagnoseResponse) String() string {
 func (*DiagnoseResponse) ProtoMessage() {}
 
 func (x *DiagnoseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[16]
+	mi := &file_atoll_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1361,7 +1497,7 @@ func (x *DiagnoseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseResponse.ProtoReflect.Descriptor instead.
 func (*DiagnoseResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{16}
+	return file_atoll_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DiagnoseResponse) GetFindings() []*Finding {
@@ -1376,13 +1512,14 @@ type Finding struct {
 	Level         string                 `protobuf:"bytes,1,opt,name=level,proto3" json:"level,omitempty"` // ok, warn, fail
 	What          string                 `protobuf:"bytes,2,opt,name=what,proto3" json:"what,omitempty"`
 	Fix           string                 `protobuf:"bytes,3,opt,name=fix,proto3" json:"fix,omitempty"`
+	Code          string                 `protobuf:"bytes,4,opt,name=code,proto3" json:"code,omitempty"` // of the Problem that it shows, if it shows one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_atoll_proto_msgTypes[17]
+	mi := &file_atoll_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1394,7 +1531,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[17]
+	mi := &file_atoll_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1407,7 +1544,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{17}
+	return file_atoll_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Finding) GetLevel() string {
@@ -1431,6 +1568,13 @@ func (x *Finding) GetFix() string {
 	return ""
 }
 
+func (x *Finding) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
 type CreateTokenRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ttl           *durationpb.Duration   `protobuf:"bytes,1,opt,name=ttl,proto3" json:"ttl,omitempty"` // default 1 h, at most 24 h
@@ -1440,7 +1584,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_atoll_proto_msgTypes[18]
+	mi := &file_atoll_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1452,7 +1596,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[18]
+	mi := &file_atoll_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1465,7 +1609,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{18}
+	return file_atoll_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CreateTokenRequest) GetTtl() *durationpb.Duration {
@@ -1485,7 +1629,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_atoll_proto_msgTypes[19]
+	mi := &file_atoll_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1497,7 +1641,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[19]
+	mi := &file_atoll_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1510,7 +1654,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{19}
+	return file_atoll_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CreateTokenResponse) GetToken() string {
@@ -1541,7 +1685,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_atoll_proto_msgTypes[20]
+	mi := &file_atoll_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1553,7 +1697,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[20]
+	mi := &file_atoll_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1566,7 +1710,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{20}
+	return file_atoll_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *JoinRequest) GetToken() string {
@@ -1619,14 +1763,14 @@ type JoinResponse struct {
 	MemberId       string                 `protobuf:"bytes,4,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	Members        []string               `protobuf:"bytes,5,rep,name=members,proto3" json:"members,omitempty"`                                     // member addresses to reach the catalog by
 	InitialCluster string                 `protobuf:"bytes,6,opt,name=initial_cluster,json=initialCluster,proto3" json:"initial_cluster,omitempty"` // for the controller role
-	CaKey          []byte                 `protobuf:"bytes,7,opt,name=ca_key,json=caKey,proto3" json:"ca_key,omitempty"`                            // of the authority, for the controller role
+	CaKey          []byte                 `protobuf:"bytes,7,opt,name=ca_key,json=caKey,proto3" json:"ca_key,omitempty"`                            // of the CA, for the controller role
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_atoll_proto_msgTypes[21]
+	mi := &file_atoll_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1638,7 +1782,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[21]
+	mi := &file_atoll_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1651,7 +1795,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{21}
+	return file_atoll_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *JoinResponse) GetCertificate() []byte {
@@ -1711,7 +1855,7 @@ type ListControllersRequest struct {
 
 func (x *ListControllersRequest) Reset() {
 	*x = ListControllersRequest{}
-	mi := &file_atoll_proto_msgTypes[22]
+	mi := &file_atoll_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1723,7 +1867,7 @@ func (x *ListControllersRequest) String() string {
 func (*ListControllersRequest) ProtoMessage() {}
 
 func (x *ListControllersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[22]
+	mi := &file_atoll_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1736,7 +1880,7 @@ func (x *ListControllersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListControllersRequest.ProtoReflect.Descriptor instead.
 func (*ListControllersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{22}
+	return file_atoll_proto_rawDescGZIP(), []int{23}
 }
 
 type ListControllersResponse struct {
@@ -1748,7 +1892,7 @@ type ListControllersResponse struct {
 
 func (x *ListControllersResponse) Reset() {
 	*x = ListControllersResponse{}
-	mi := &file_atoll_proto_msgTypes[23]
+	mi := &file_atoll_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1760,7 +1904,7 @@ func (x *ListControllersResponse) String() string {
 func (*ListControllersResponse) ProtoMessage() {}
 
 func (x *ListControllersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[23]
+	mi := &file_atoll_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1773,7 +1917,7 @@ func (x *ListControllersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListControllersResponse.ProtoReflect.Descriptor instead.
 func (*ListControllersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{23}
+	return file_atoll_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListControllersResponse) GetControllers() []*Controller {
@@ -1798,7 +1942,7 @@ type Controller struct {
 
 func (x *Controller) Reset() {
 	*x = Controller{}
-	mi := &file_atoll_proto_msgTypes[24]
+	mi := &file_atoll_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1810,7 +1954,7 @@ func (x *Controller) String() string {
 func (*Controller) ProtoMessage() {}
 
 func (x *Controller) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[24]
+	mi := &file_atoll_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1823,7 +1967,7 @@ func (x *Controller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Controller.ProtoReflect.Descriptor instead.
 func (*Controller) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{24}
+	return file_atoll_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Controller) GetId() string {
@@ -1885,7 +2029,7 @@ type AddControllerRequest struct {
 
 func (x *AddControllerRequest) Reset() {
 	*x = AddControllerRequest{}
-	mi := &file_atoll_proto_msgTypes[25]
+	mi := &file_atoll_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1897,7 +2041,7 @@ func (x *AddControllerRequest) String() string {
 func (*AddControllerRequest) ProtoMessage() {}
 
 func (x *AddControllerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[25]
+	mi := &file_atoll_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1910,7 +2054,7 @@ func (x *AddControllerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddControllerRequest.ProtoReflect.Descriptor instead.
 func (*AddControllerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{25}
+	return file_atoll_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AddControllerRequest) GetServer() string {
@@ -1936,7 +2080,7 @@ type RemoveControllerRequest struct {
 
 func (x *RemoveControllerRequest) Reset() {
 	*x = RemoveControllerRequest{}
-	mi := &file_atoll_proto_msgTypes[26]
+	mi := &file_atoll_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1948,7 +2092,7 @@ func (x *RemoveControllerRequest) String() string {
 func (*RemoveControllerRequest) ProtoMessage() {}
 
 func (x *RemoveControllerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[26]
+	mi := &file_atoll_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1961,7 +2105,7 @@ func (x *RemoveControllerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveControllerRequest.ProtoReflect.Descriptor instead.
 func (*RemoveControllerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{26}
+	return file_atoll_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RemoveControllerRequest) GetServer() string {
@@ -1981,7 +2125,7 @@ type TakeOfficeRequest struct {
 
 func (x *TakeOfficeRequest) Reset() {
 	*x = TakeOfficeRequest{}
-	mi := &file_atoll_proto_msgTypes[27]
+	mi := &file_atoll_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1993,7 +2137,7 @@ func (x *TakeOfficeRequest) String() string {
 func (*TakeOfficeRequest) ProtoMessage() {}
 
 func (x *TakeOfficeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[27]
+	mi := &file_atoll_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2006,7 +2150,7 @@ func (x *TakeOfficeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOfficeRequest.ProtoReflect.Descriptor instead.
 func (*TakeOfficeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{27}
+	return file_atoll_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TakeOfficeRequest) GetCa() []byte {
@@ -2031,7 +2175,7 @@ type TakeOfficeResponse struct {
 
 func (x *TakeOfficeResponse) Reset() {
 	*x = TakeOfficeResponse{}
-	mi := &file_atoll_proto_msgTypes[28]
+	mi := &file_atoll_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2043,7 +2187,7 @@ func (x *TakeOfficeResponse) String() string {
 func (*TakeOfficeResponse) ProtoMessage() {}
 
 func (x *TakeOfficeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[28]
+	mi := &file_atoll_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2056,7 +2200,7 @@ func (x *TakeOfficeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOfficeResponse.ProtoReflect.Descriptor instead.
 func (*TakeOfficeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{28}
+	return file_atoll_proto_rawDescGZIP(), []int{29}
 }
 
 type LeaveOfficeRequest struct {
@@ -2067,7 +2211,7 @@ type LeaveOfficeRequest struct {
 
 func (x *LeaveOfficeRequest) Reset() {
 	*x = LeaveOfficeRequest{}
-	mi := &file_atoll_proto_msgTypes[29]
+	mi := &file_atoll_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2079,7 +2223,7 @@ func (x *LeaveOfficeRequest) String() string {
 func (*LeaveOfficeRequest) ProtoMessage() {}
 
 func (x *LeaveOfficeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[29]
+	mi := &file_atoll_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2092,7 +2236,7 @@ func (x *LeaveOfficeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveOfficeRequest.ProtoReflect.Descriptor instead.
 func (*LeaveOfficeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{29}
+	return file_atoll_proto_rawDescGZIP(), []int{30}
 }
 
 type LeaveOfficeResponse struct {
@@ -2103,7 +2247,7 @@ type LeaveOfficeResponse struct {
 
 func (x *LeaveOfficeResponse) Reset() {
 	*x = LeaveOfficeResponse{}
-	mi := &file_atoll_proto_msgTypes[30]
+	mi := &file_atoll_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2115,7 +2259,7 @@ func (x *LeaveOfficeResponse) String() string {
 func (*LeaveOfficeResponse) ProtoMessage() {}
 
 func (x *LeaveOfficeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[30]
+	mi := &file_atoll_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2128,7 +2272,7 @@ func (x *LeaveOfficeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveOfficeResponse.ProtoReflect.Descriptor instead.
 func (*LeaveOfficeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{30}
+	return file_atoll_proto_rawDescGZIP(), []int{31}
 }
 
 type RenewCertificateRequest struct {
@@ -2141,7 +2285,7 @@ type RenewCertificateRequest struct {
 
 func (x *RenewCertificateRequest) Reset() {
 	*x = RenewCertificateRequest{}
-	mi := &file_atoll_proto_msgTypes[31]
+	mi := &file_atoll_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2153,7 +2297,7 @@ func (x *RenewCertificateRequest) String() string {
 func (*RenewCertificateRequest) ProtoMessage() {}
 
 func (x *RenewCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[31]
+	mi := &file_atoll_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2166,7 +2310,7 @@ func (x *RenewCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RenewCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{31}
+	return file_atoll_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RenewCertificateRequest) GetCsr() []byte {
@@ -2193,7 +2337,7 @@ type RenewCertificateResponse struct {
 
 func (x *RenewCertificateResponse) Reset() {
 	*x = RenewCertificateResponse{}
-	mi := &file_atoll_proto_msgTypes[32]
+	mi := &file_atoll_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2205,7 +2349,7 @@ func (x *RenewCertificateResponse) String() string {
 func (*RenewCertificateResponse) ProtoMessage() {}
 
 func (x *RenewCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[32]
+	mi := &file_atoll_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2218,7 +2362,7 @@ func (x *RenewCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificateResponse.ProtoReflect.Descriptor instead.
 func (*RenewCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{32}
+	return file_atoll_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RenewCertificateResponse) GetCertificate() []byte {
@@ -2243,7 +2387,7 @@ type ListCertificatesRequest struct {
 
 func (x *ListCertificatesRequest) Reset() {
 	*x = ListCertificatesRequest{}
-	mi := &file_atoll_proto_msgTypes[33]
+	mi := &file_atoll_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2255,7 +2399,7 @@ func (x *ListCertificatesRequest) String() string {
 func (*ListCertificatesRequest) ProtoMessage() {}
 
 func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[33]
+	mi := &file_atoll_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2268,7 +2412,7 @@ func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesRequest.ProtoReflect.Descriptor instead.
 func (*ListCertificatesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{33}
+	return file_atoll_proto_rawDescGZIP(), []int{34}
 }
 
 type ListCertificatesResponse struct {
@@ -2281,7 +2425,7 @@ type ListCertificatesResponse struct {
 
 func (x *ListCertificatesResponse) Reset() {
 	*x = ListCertificatesResponse{}
-	mi := &file_atoll_proto_msgTypes[34]
+	mi := &file_atoll_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2293,7 +2437,7 @@ func (x *ListCertificatesResponse) String() string {
 func (*ListCertificatesResponse) ProtoMessage() {}
 
 func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[34]
+	mi := &file_atoll_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2306,7 +2450,7 @@ func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesResponse.ProtoReflect.Descriptor instead.
 func (*ListCertificatesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{34}
+	return file_atoll_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ListCertificatesResponse) GetCertificates() []*Certificate {
@@ -2337,7 +2481,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_atoll_proto_msgTypes[35]
+	mi := &file_atoll_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2349,7 +2493,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[35]
+	mi := &file_atoll_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2362,7 +2506,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{35}
+	return file_atoll_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Authority) GetHash() string {
@@ -2417,7 +2561,7 @@ type ReplaceAuthorityRequest struct {
 
 func (x *ReplaceAuthorityRequest) Reset() {
 	*x = ReplaceAuthorityRequest{}
-	mi := &file_atoll_proto_msgTypes[36]
+	mi := &file_atoll_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2429,7 +2573,7 @@ func (x *ReplaceAuthorityRequest) String() string {
 func (*ReplaceAuthorityRequest) ProtoMessage() {}
 
 func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[36]
+	mi := &file_atoll_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2442,7 +2586,7 @@ func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{36}
+	return file_atoll_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ReplaceAuthorityRequest) GetAfter() *durationpb.Duration {
@@ -2468,7 +2612,7 @@ type ShareAuthorityRequest struct {
 
 func (x *ShareAuthorityRequest) Reset() {
 	*x = ShareAuthorityRequest{}
-	mi := &file_atoll_proto_msgTypes[37]
+	mi := &file_atoll_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2480,7 +2624,7 @@ func (x *ShareAuthorityRequest) String() string {
 func (*ShareAuthorityRequest) ProtoMessage() {}
 
 func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[37]
+	mi := &file_atoll_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2493,7 +2637,7 @@ func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ShareAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{37}
+	return file_atoll_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ShareAuthorityRequest) GetHash() string {
@@ -2513,7 +2657,7 @@ type ShareAuthorityResponse struct {
 
 func (x *ShareAuthorityResponse) Reset() {
 	*x = ShareAuthorityResponse{}
-	mi := &file_atoll_proto_msgTypes[38]
+	mi := &file_atoll_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2525,7 +2669,7 @@ func (x *ShareAuthorityResponse) String() string {
 func (*ShareAuthorityResponse) ProtoMessage() {}
 
 func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[38]
+	mi := &file_atoll_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2538,7 +2682,7 @@ func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareAuthorityResponse.ProtoReflect.Descriptor instead.
 func (*ShareAuthorityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{38}
+	return file_atoll_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ShareAuthorityResponse) GetCa() []byte {
@@ -2561,7 +2705,7 @@ type Certificate struct {
 	User          string                 `protobuf:"bytes,2,opt,name=user,proto3" json:"user,omitempty"`       // name of the user that it is of
 	Host          string                 `protobuf:"bytes,3,opt,name=host,proto3" json:"host,omitempty"`       // of the server
 	Expires       *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expires,proto3" json:"expires,omitempty"` // the last one
-	Revoked       *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=revoked,proto3" json:"revoked,omitempty"` // what was issued until then is void
+	Revoked       *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=revoked,proto3" json:"revoked,omitempty"` // certificates issued until then are revoked
 	Valid         bool                   `protobuf:"varint,6,opt,name=valid,proto3" json:"valid,omitempty"`    // there is one that is not revoked
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2569,7 +2713,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_atoll_proto_msgTypes[39]
+	mi := &file_atoll_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2581,7 +2725,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[39]
+	mi := &file_atoll_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2594,7 +2738,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{39}
+	return file_atoll_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Certificate) GetServer() string {
@@ -2649,7 +2793,7 @@ type RevokeCertificateRequest struct {
 
 func (x *RevokeCertificateRequest) Reset() {
 	*x = RevokeCertificateRequest{}
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2661,7 +2805,7 @@ func (x *RevokeCertificateRequest) String() string {
 func (*RevokeCertificateRequest) ProtoMessage() {}
 
 func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2674,7 +2818,7 @@ func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RevokeCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{40}
+	return file_atoll_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RevokeCertificateRequest) GetServer() string {
@@ -2699,7 +2843,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2711,7 +2855,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2724,7 +2868,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{41}
+	return file_atoll_proto_rawDescGZIP(), []int{42}
 }
 
 type ListTokensResponse struct {
@@ -2736,7 +2880,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2748,7 +2892,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2761,7 +2905,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{42}
+	return file_atoll_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListTokensResponse) GetTokens() []*Token {
@@ -2782,7 +2926,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2794,7 +2938,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2807,7 +2951,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{43}
+	return file_atoll_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Token) GetId() string {
@@ -2840,7 +2984,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2852,7 +2996,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2865,7 +3009,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{44}
+	return file_atoll_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RevokeTokenRequest) GetId() string {
@@ -2883,7 +3027,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2895,7 +3039,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2908,7 +3052,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{45}
+	return file_atoll_proto_rawDescGZIP(), []int{46}
 }
 
 type BackupClusterRequest struct {
@@ -2919,7 +3063,7 @@ type BackupClusterRequest struct {
 
 func (x *BackupClusterRequest) Reset() {
 	*x = BackupClusterRequest{}
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2931,7 +3075,7 @@ func (x *BackupClusterRequest) String() string {
 func (*BackupClusterRequest) ProtoMessage() {}
 
 func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2944,7 +3088,7 @@ func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterRequest.ProtoReflect.Descriptor instead.
 func (*BackupClusterRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{46}
+	return file_atoll_proto_rawDescGZIP(), []int{47}
 }
 
 type BackupClusterResponse struct {
@@ -2956,7 +3100,7 @@ type BackupClusterResponse struct {
 
 func (x *BackupClusterResponse) Reset() {
 	*x = BackupClusterResponse{}
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2968,7 +3112,7 @@ func (x *BackupClusterResponse) String() string {
 func (*BackupClusterResponse) ProtoMessage() {}
 
 func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2981,7 +3125,7 @@ func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterResponse.ProtoReflect.Descriptor instead.
 func (*BackupClusterResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{47}
+	return file_atoll_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *BackupClusterResponse) GetData() []byte {
@@ -3007,7 +3151,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3019,7 +3163,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3032,7 +3176,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{48}
+	return file_atoll_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Event) GetId() string {
@@ -3105,7 +3249,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3117,7 +3261,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3130,7 +3274,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{49}
+	return file_atoll_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListEventsRequest) GetSince() *timestamppb.Timestamp {
@@ -3183,7 +3327,7 @@ type GetLoadRequest struct {
 
 func (x *GetLoadRequest) Reset() {
 	*x = GetLoadRequest{}
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3195,7 +3339,7 @@ func (x *GetLoadRequest) String() string {
 func (*GetLoadRequest) ProtoMessage() {}
 
 func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3208,7 +3352,7 @@ func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadRequest.ProtoReflect.Descriptor instead.
 func (*GetLoadRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{50}
+	return file_atoll_proto_rawDescGZIP(), []int{51}
 }
 
 // Counters only rise; whoever asks twice gets rates.
@@ -3223,7 +3367,7 @@ type GetLoadResponse struct {
 
 func (x *GetLoadResponse) Reset() {
 	*x = GetLoadResponse{}
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3235,7 +3379,7 @@ func (x *GetLoadResponse) String() string {
 func (*GetLoadResponse) ProtoMessage() {}
 
 func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3248,7 +3392,7 @@ func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadResponse.ProtoReflect.Descriptor instead.
 func (*GetLoadResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{51}
+	return file_atoll_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *GetLoadResponse) GetTime() *timestamppb.Timestamp {
@@ -3290,7 +3434,7 @@ type MediumLoad struct {
 
 func (x *MediumLoad) Reset() {
 	*x = MediumLoad{}
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3302,7 +3446,7 @@ func (x *MediumLoad) String() string {
 func (*MediumLoad) ProtoMessage() {}
 
 func (x *MediumLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3315,7 +3459,7 @@ func (x *MediumLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MediumLoad.ProtoReflect.Descriptor instead.
 func (*MediumLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{52}
+	return file_atoll_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *MediumLoad) GetName() string {
@@ -3399,7 +3543,7 @@ type OperationLoad struct {
 
 func (x *OperationLoad) Reset() {
 	*x = OperationLoad{}
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3411,7 +3555,7 @@ func (x *OperationLoad) String() string {
 func (*OperationLoad) ProtoMessage() {}
 
 func (x *OperationLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3424,7 +3568,7 @@ func (x *OperationLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationLoad.ProtoReflect.Descriptor instead.
 func (*OperationLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{53}
+	return file_atoll_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *OperationLoad) GetName() string {
@@ -3464,7 +3608,7 @@ type NodeLoad struct {
 
 func (x *NodeLoad) Reset() {
 	*x = NodeLoad{}
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3476,7 +3620,7 @@ func (x *NodeLoad) String() string {
 func (*NodeLoad) ProtoMessage() {}
 
 func (x *NodeLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3489,7 +3633,7 @@ func (x *NodeLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
 func (*NodeLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{54}
+	return file_atoll_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *NodeLoad) GetId() uint32 {
@@ -3561,16 +3705,16 @@ type Volume struct {
 	Owner     string                 `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
 	ServedBy  string                 `protobuf:"bytes,8,opt,name=served_by,json=servedBy,proto3" json:"served_by,omitempty"` // process id, empty when not open
 	Urls      []string               `protobuf:"bytes,9,rep,name=urls,proto3" json:"urls,omitempty"`                         // how to reach it over NBD
-	// Below: only when the answering server has it open. Optional fields are
-	// absent when it has not.
+	// Below: only when a server has it open, and answers. Optional fields are
+	// absent otherwise.
 	Open             bool                   `protobuf:"varint,10,opt,name=open,proto3" json:"open,omitempty"`
 	MappedBytes      *int64                 `protobuf:"varint,11,opt,name=mapped_bytes,json=mappedBytes,proto3,oneof" json:"mapped_bytes,omitempty"` // blocks that hold data
-	LogBytes         *int64                 `protobuf:"varint,12,opt,name=log_bytes,json=logBytes,proto3,oneof" json:"log_bytes,omitempty"`          // in its segments, one copy
+	LogBytes         *int64                 `protobuf:"varint,12,opt,name=log_bytes,json=logBytes,proto3,oneof" json:"log_bytes,omitempty"`          // in its segments, one replica
 	LiveBytes        *int64                 `protobuf:"varint,13,opt,name=live_bytes,json=liveBytes,proto3,oneof" json:"live_bytes,omitempty"`
 	Segments         *int32                 `protobuf:"varint,14,opt,name=segments,proto3,oneof" json:"segments,omitempty"`
 	Connections      int32                  `protobuf:"varint,15,opt,name=connections,proto3" json:"connections,omitempty"`
 	Epoch            uint64                 `protobuf:"varint,16,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	ShortSegments    *int32                 `protobuf:"varint,17,opt,name=short_segments,json=shortSegments,proto3,oneof" json:"short_segments,omitempty"` // with a copy missing or not yet verified
+	ShortSegments    *int32                 `protobuf:"varint,17,opt,name=short_segments,json=shortSegments,proto3,oneof" json:"short_segments,omitempty"` // with a replica missing or not yet verified
 	Description      string                 `protobuf:"bytes,18,opt,name=description,proto3" json:"description,omitempty"`
 	Versions         *int32                 `protobuf:"varint,19,opt,name=versions,proto3,oneof" json:"versions,omitempty"`
 	Last             *uint64                `protobuf:"varint,20,opt,name=last,proto3,oneof" json:"last,omitempty"`                                                                                // number of the newest version, 0 = none
@@ -3581,20 +3725,21 @@ type Volume struct {
 	Schedule         string                 `protobuf:"bytes,25,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	ReclaimableBytes *int64                 `protobuf:"varint,26,opt,name=reclaimable_bytes,json=reclaimableBytes,proto3,oneof" json:"reclaimable_bytes,omitempty"`
 	Expires          *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=expires,proto3" json:"expires,omitempty"`                                // of one in the trash
-	KeptBytes        int64                  `protobuf:"varint,28,opt,name=kept_bytes,json=keptBytes,proto3" json:"kept_bytes,omitempty"`          // that its deleted parents take, one copy; only of one volume that was asked for
+	KeptBytes        int64                  `protobuf:"varint,28,opt,name=kept_bytes,json=keptBytes,proto3" json:"kept_bytes,omitempty"`          // that its deleted parents take, one replica; only of one volume that was asked for
 	Redundancy       string                 `protobuf:"bytes,29,opt,name=redundancy,proto3" json:"redundancy,omitempty"`                          // replicas=N or ec=K+M
 	CodedBytes       *int64                 `protobuf:"varint,30,opt,name=coded_bytes,json=codedBytes,proto3,oneof" json:"coded_bytes,omitempty"` // of log_bytes, in coded segments, without parity
 	RawBytes         *int64                 `protobuf:"varint,31,opt,name=raw_bytes,json=rawBytes,proto3,oneof" json:"raw_bytes,omitempty"`       // that its sealed segments take on all nodes together
 	Kind             string                 `protobuf:"bytes,32,opt,name=kind,proto3" json:"kind,omitempty"`                                      // volume, fs or db
-	QuotaBytes       int64                  `protobuf:"varint,33,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`       // what it may take, one copy, versions included; 0: no limit of its own
-	Server           string                 `protobuf:"bytes,34,opt,name=server,proto3" json:"server,omitempty"`                                  // its owner, the server that has it open: its host, or the address of its API if others are there, too
+	QuotaBytes       int64                  `protobuf:"varint,33,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`       // what it may take, one replica, versions included; 0: no limit of its own
+	Server           string                 `protobuf:"bytes,34,opt,name=server,proto3" json:"server,omitempty"`                                  // its primary: the host, or the API address if that host has several servers
+	Attachments      []*Attachment          `protobuf:"bytes,35,rep,name=attachments,proto3" json:"attachments,omitempty"`                        // its writable block devices
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3606,7 +3751,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3619,7 +3764,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{55}
+	return file_atoll_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Volume) GetId() string {
@@ -3860,6 +4005,313 @@ func (x *Volume) GetServer() string {
 	return ""
 }
 
+func (x *Volume) GetAttachments() []*Attachment {
+	if x != nil {
+		return x.Attachments
+	}
+	return nil
+}
+
+type Attachment struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Host          string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
+	Exclusive     bool                   `protobuf:"varint,3,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	Created       *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=created,proto3" json:"created,omitempty"`
+	Connected     bool                   `protobuf:"varint,5,opt,name=connected,proto3" json:"connected,omitempty"` // to the server that answers; only of one volume that was asked for
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Attachment) Reset() {
+	*x = Attachment{}
+	mi := &file_atoll_proto_msgTypes[57]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Attachment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Attachment) ProtoMessage() {}
+
+func (x *Attachment) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[57]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
+func (*Attachment) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{57}
+}
+
+func (x *Attachment) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Attachment) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *Attachment) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
+}
+
+func (x *Attachment) GetCreated() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Created
+	}
+	return nil
+}
+
+func (x *Attachment) GetConnected() bool {
+	if x != nil {
+		return x.Connected
+	}
+	return false
+}
+
+type AttachVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"` // 32 random hexadecimal digits
+	Host          string                 `protobuf:"bytes,3,opt,name=host,proto3" json:"host,omitempty"`
+	Slot          string                 `protobuf:"bytes,4,opt,name=slot,proto3" json:"slot,omitempty"`            // if not empty, it replaces an earlier attachment with the same host and slot
+	Exclusive     bool                   `protobuf:"varint,5,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // the volume has no other attachment while it lasts
+	Force         bool                   `protobuf:"varint,6,opt,name=force,proto3" json:"force,omitempty"`         // fence all other attachments
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttachVolumeRequest) Reset() {
+	*x = AttachVolumeRequest{}
+	mi := &file_atoll_proto_msgTypes[58]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttachVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttachVolumeRequest) ProtoMessage() {}
+
+func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[58]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttachVolumeRequest.ProtoReflect.Descriptor instead.
+func (*AttachVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{58}
+}
+
+func (x *AttachVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AttachVolumeRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *AttachVolumeRequest) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *AttachVolumeRequest) GetSlot() string {
+	if x != nil {
+		return x.Slot
+	}
+	return ""
+}
+
+func (x *AttachVolumeRequest) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
+}
+
+func (x *AttachVolumeRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+type AttachVolumeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Fenced        []*Attachment          `protobuf:"bytes,1,rep,name=fenced,proto3" json:"fenced,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttachVolumeResponse) Reset() {
+	*x = AttachVolumeResponse{}
+	mi := &file_atoll_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttachVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttachVolumeResponse) ProtoMessage() {}
+
+func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttachVolumeResponse.ProtoReflect.Descriptor instead.
+func (*AttachVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{59}
+}
+
+func (x *AttachVolumeResponse) GetFenced() []*Attachment {
+	if x != nil {
+		return x.Fenced
+	}
+	return nil
+}
+
+type FenceVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FenceVolumeRequest) Reset() {
+	*x = FenceVolumeRequest{}
+	mi := &file_atoll_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FenceVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FenceVolumeRequest) ProtoMessage() {}
+
+func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FenceVolumeRequest.ProtoReflect.Descriptor instead.
+func (*FenceVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *FenceVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *FenceVolumeRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type FenceVolumeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Fenced        []*Attachment          `protobuf:"bytes,1,rep,name=fenced,proto3" json:"fenced,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FenceVolumeResponse) Reset() {
+	*x = FenceVolumeResponse{}
+	mi := &file_atoll_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FenceVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FenceVolumeResponse) ProtoMessage() {}
+
+func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FenceVolumeResponse.ProtoReflect.Descriptor instead.
+func (*FenceVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *FenceVolumeResponse) GetFenced() []*Attachment {
+	if x != nil {
+		return x.Fenced
+	}
+	return nil
+}
+
 type CreateVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -3879,7 +4331,7 @@ type CreateVolumeRequest struct {
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3891,7 +4343,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3904,7 +4356,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{56}
+	return file_atoll_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CreateVolumeRequest) GetName() string {
@@ -3994,7 +4446,7 @@ type SetRedundancyRequest struct {
 
 func (x *SetRedundancyRequest) Reset() {
 	*x = SetRedundancyRequest{}
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4006,7 +4458,7 @@ func (x *SetRedundancyRequest) String() string {
 func (*SetRedundancyRequest) ProtoMessage() {}
 
 func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4019,7 +4471,7 @@ func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRedundancyRequest.ProtoReflect.Descriptor instead.
 func (*SetRedundancyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{57}
+	return file_atoll_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetRedundancyRequest) GetName() string {
@@ -4045,7 +4497,7 @@ type RecoverVolumeRequest struct {
 
 func (x *RecoverVolumeRequest) Reset() {
 	*x = RecoverVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4057,7 +4509,7 @@ func (x *RecoverVolumeRequest) String() string {
 func (*RecoverVolumeRequest) ProtoMessage() {}
 
 func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4070,7 +4522,7 @@ func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RecoverVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{58}
+	return file_atoll_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RecoverVolumeRequest) GetName() string {
@@ -4091,7 +4543,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4103,7 +4555,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4116,7 +4568,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{59}
+	return file_atoll_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *MoveVolumeRequest) GetName() string {
@@ -4151,7 +4603,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4163,7 +4615,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4176,7 +4628,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{60}
+	return file_atoll_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListVolumesRequest) GetAfter() string {
@@ -4210,7 +4662,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4222,7 +4674,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4235,7 +4687,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{61}
+	return file_atoll_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -4262,7 +4714,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4274,7 +4726,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4287,7 +4739,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{62}
+	return file_atoll_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -4315,7 +4767,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4327,7 +4779,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4340,7 +4792,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{63}
+	return file_atoll_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -4375,7 +4827,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4387,7 +4839,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4400,7 +4852,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{64}
+	return file_atoll_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -4435,7 +4887,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4447,7 +4899,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4460,7 +4912,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{65}
+	return file_atoll_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -4495,7 +4947,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4507,7 +4959,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4520,7 +4972,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{66}
+	return file_atoll_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -4547,10 +4999,10 @@ func (x *CheckVolumeRequest) GetId() string {
 type CheckVolumeResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Blocks        int64                  `protobuf:"varint,1,opt,name=blocks,proto3" json:"blocks,omitempty"`                                    // that hold data
-	BytesRead     int64                  `protobuf:"varint,2,opt,name=bytes_read,json=bytesRead,proto3" json:"bytes_read,omitempty"`             // by the volume itself, from any copy
-	CheckedBytes  int64                  `protobuf:"varint,3,opt,name=checked_bytes,json=checkedBytes,proto3" json:"checked_bytes,omitempty"`    // read and verified, all copies together
+	BytesRead     int64                  `protobuf:"varint,2,opt,name=bytes_read,json=bytesRead,proto3" json:"bytes_read,omitempty"`             // by the volume itself, from any replica
+	CheckedBytes  int64                  `protobuf:"varint,3,opt,name=checked_bytes,json=checkedBytes,proto3" json:"checked_bytes,omitempty"`    // read and verified, all replicas together
 	DamagedBytes  int64                  `protobuf:"varint,4,opt,name=damaged_bytes,json=damagedBytes,proto3" json:"damaged_bytes,omitempty"`    // of these, found damaged
-	RepairedBytes int64                  `protobuf:"varint,5,opt,name=repaired_bytes,json=repairedBytes,proto3" json:"repaired_bytes,omitempty"` // of these, put right with the bytes of another copy
+	RepairedBytes int64                  `protobuf:"varint,5,opt,name=repaired_bytes,json=repairedBytes,proto3" json:"repaired_bytes,omitempty"` // of these, repaired from another replica
 	Problems      []string               `protobuf:"bytes,6,rep,name=problems,proto3" json:"problems,omitempty"`                                 // what is damaged and could not be repaired
 	Unchecked     []string               `protobuf:"bytes,7,rep,name=unchecked,proto3" json:"unchecked,omitempty"`                               // what could not be looked at, for instance on nodes that are down
 	unknownFields protoimpl.UnknownFields
@@ -4559,7 +5011,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4571,7 +5023,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4584,7 +5036,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{67}
+	return file_atoll_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -4662,7 +5114,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4674,7 +5126,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4687,7 +5139,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{68}
+	return file_atoll_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -4829,7 +5281,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4841,7 +5293,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4854,7 +5306,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{69}
+	return file_atoll_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -4901,7 +5353,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4913,7 +5365,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4926,7 +5378,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{70}
+	return file_atoll_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -4946,7 +5398,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4958,7 +5410,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4971,7 +5423,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{71}
+	return file_atoll_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -4996,7 +5448,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5008,7 +5460,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5021,7 +5473,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{72}
+	return file_atoll_proto_rawDescGZIP(), []int{78}
 }
 
 type SettleGroupRequest struct {
@@ -5034,7 +5486,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5046,7 +5498,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5059,7 +5511,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{73}
+	return file_atoll_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -5087,7 +5539,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5099,7 +5551,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5112,7 +5564,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{74}
+	return file_atoll_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -5148,7 +5600,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5160,7 +5612,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5173,7 +5625,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{75}
+	return file_atoll_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -5216,7 +5668,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5228,7 +5680,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5241,7 +5693,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{76}
+	return file_atoll_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -5283,7 +5735,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5295,7 +5747,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5308,7 +5760,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{77}
+	return file_atoll_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -5342,7 +5794,7 @@ type DeleteVersionResponse struct {
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5354,7 +5806,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5367,7 +5819,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{78}
+	return file_atoll_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -5393,7 +5845,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5405,7 +5857,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5418,7 +5870,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{79}
+	return file_atoll_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -5438,7 +5890,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5450,7 +5902,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5463,7 +5915,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{80}
+	return file_atoll_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -5490,7 +5942,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5502,7 +5954,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5515,7 +5967,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{81}
+	return file_atoll_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -5546,7 +5998,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5558,7 +6010,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5571,7 +6023,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{82}
+	return file_atoll_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -5625,7 +6077,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5637,7 +6089,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5650,7 +6102,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{83}
+	return file_atoll_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -5670,7 +6122,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5682,7 +6134,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5695,7 +6147,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{84}
+	return file_atoll_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -5721,7 +6173,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5733,7 +6185,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5746,7 +6198,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{85}
+	return file_atoll_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -5769,7 +6221,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5781,7 +6233,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5794,7 +6246,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{86}
+	return file_atoll_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Child) GetName() string {
@@ -5845,7 +6297,7 @@ type DiffRequest struct {
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5857,7 +6309,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5870,7 +6322,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{87}
+	return file_atoll_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -5919,7 +6371,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5931,7 +6383,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5944,7 +6396,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{88}
+	return file_atoll_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -5979,7 +6431,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5991,7 +6443,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6004,7 +6456,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{89}
+	return file_atoll_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -6039,7 +6491,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6051,7 +6503,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6064,7 +6516,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{90}
+	return file_atoll_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -6098,7 +6550,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6110,7 +6562,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6123,7 +6575,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{91}
+	return file_atoll_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -6149,7 +6601,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6161,7 +6613,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6174,7 +6626,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{92}
+	return file_atoll_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -6190,13 +6642,14 @@ type BeginImportRequest struct {
 	From          string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	To            string                 `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
 	SizeBytes     int64                  `protobuf:"varint,4,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	InPlace       bool                   `protobuf:"varint,5,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"` // keep no copy of the old data: an import that fails is not rolled back
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6208,7 +6661,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6221,7 +6674,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{93}
+	return file_atoll_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -6252,10 +6705,17 @@ func (x *BeginImportRequest) GetSizeBytes() int64 {
 	return 0
 }
 
+func (x *BeginImportRequest) GetInPlace() bool {
+	if x != nil {
+		return x.InPlace
+	}
+	return false
+}
+
 type BeginImportResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ImportId      string                 `protobuf:"bytes,1,opt,name=import_id,json=importId,proto3" json:"import_id,omitempty"`
-	Export        string                 `protobuf:"bytes,2,opt,name=export,proto3" json:"export,omitempty"` // NBD export to write to, on the server that owns the volume
+	Export        string                 `protobuf:"bytes,2,opt,name=export,proto3" json:"export,omitempty"` // NBD export to write to, on the volume's primary
 	Urls          []string               `protobuf:"bytes,3,rep,name=urls,proto3" json:"urls,omitempty"`     // of that export
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6263,7 +6723,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6275,7 +6735,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6288,7 +6748,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{94}
+	return file_atoll_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -6326,7 +6786,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6338,7 +6798,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6351,7 +6811,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{95}
+	return file_atoll_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -6406,7 +6866,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6418,7 +6878,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6431,7 +6891,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{96}
+	return file_atoll_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -6456,7 +6916,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6468,7 +6928,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6481,7 +6941,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{97}
+	return file_atoll_proto_rawDescGZIP(), []int{103}
 }
 
 type KeepImportRequest struct {
@@ -6494,7 +6954,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6506,7 +6966,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6519,7 +6979,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{98}
+	return file_atoll_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -6544,7 +7004,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6556,7 +7016,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6569,7 +7029,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{99}
+	return file_atoll_proto_rawDescGZIP(), []int{105}
 }
 
 type Entry struct {
@@ -6590,7 +7050,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6602,7 +7062,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6615,7 +7075,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{100}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Entry) GetPath() string {
@@ -6699,7 +7159,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6711,7 +7171,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6724,7 +7184,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{101}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -6757,7 +7217,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6769,7 +7229,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6782,7 +7242,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{102}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -6800,7 +7260,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6812,7 +7272,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6825,7 +7285,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{103}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 type ListDirectoryRequest struct {
@@ -6839,7 +7299,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6851,7 +7311,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6864,7 +7324,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -6898,7 +7358,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6910,7 +7370,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6923,7 +7383,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -6950,7 +7410,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6962,7 +7422,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6975,7 +7435,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -7004,7 +7464,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7016,7 +7476,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7029,7 +7489,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -7070,7 +7530,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7082,7 +7542,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7095,7 +7555,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -7122,7 +7582,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7134,7 +7594,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7147,7 +7607,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -7179,7 +7639,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7191,7 +7651,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7204,7 +7664,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -7260,7 +7720,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7272,7 +7732,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7285,7 +7745,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -7320,7 +7780,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7332,7 +7792,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7345,7 +7805,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -7379,7 +7839,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7391,7 +7851,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7404,7 +7864,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -7431,7 +7891,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7443,7 +7903,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7456,7 +7916,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -7485,14 +7945,14 @@ type TrashEntry struct {
 	Number        uint64                 `protobuf:"varint,8,opt,name=number,proto3" json:"number,omitempty"`
 	Kind          string                 `protobuf:"bytes,9,opt,name=kind,proto3" json:"kind,omitempty"`
 	Source        string                 `protobuf:"bytes,10,opt,name=source,proto3" json:"source,omitempty"` // user, curve, schedule
-	Bytes         int64                  `protobuf:"varint,11,opt,name=bytes,proto3" json:"bytes,omitempty"`  // in its segments, one copy; 0 = not known
+	Bytes         int64                  `protobuf:"varint,11,opt,name=bytes,proto3" json:"bytes,omitempty"`  // in its segments, one replica; 0 = not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7504,7 +7964,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7517,7 +7977,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -7608,7 +8068,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7620,7 +8080,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7633,7 +8093,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -7667,7 +8127,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7679,7 +8139,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7692,7 +8152,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -7719,7 +8179,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7731,7 +8191,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7744,7 +8204,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -7773,7 +8233,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7785,7 +8245,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7798,7 +8258,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -7840,7 +8300,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7852,7 +8312,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7865,7 +8325,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -7899,7 +8359,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7911,7 +8371,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7924,7 +8384,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -7949,14 +8409,14 @@ type User struct {
 	Admin         bool                   `protobuf:"varint,4,opt,name=admin,proto3" json:"admin,omitempty"`
 	Created       *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=created,proto3" json:"created,omitempty"`
 	QuotaBytes    int64                  `protobuf:"varint,6,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"` // for all that the user owns; 0: none
-	UsedBytes     int64                  `protobuf:"varint,7,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`    // by that, one copy; told in lists and where there is a quota
+	UsedBytes     int64                  `protobuf:"varint,7,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`    // by that, one replica; set in lists and where there is a quota
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7968,7 +8428,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7981,7 +8441,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *User) GetName() string {
@@ -8045,7 +8505,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8057,7 +8517,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8070,7 +8530,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -8109,7 +8569,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8121,7 +8581,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8134,7 +8594,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 type ListUsersResponse struct {
@@ -8146,7 +8606,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8158,7 +8618,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8171,7 +8631,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -8193,7 +8653,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8205,7 +8665,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8218,7 +8678,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -8259,7 +8719,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8271,7 +8731,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8284,7 +8744,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -8311,7 +8771,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8323,7 +8783,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8336,7 +8796,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -8357,7 +8817,7 @@ type CertifyUserResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Certificate   string                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`
 	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	Ca            string                 `protobuf:"bytes,3,opt,name=ca,proto3" json:"ca,omitempty"` // the cluster's authority, which servers are known by
+	Ca            string                 `protobuf:"bytes,3,opt,name=ca,proto3" json:"ca,omitempty"` // the cluster's CA
 	Expires       *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=expires,proto3" json:"expires,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8365,7 +8825,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8377,7 +8837,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8390,7 +8850,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -8430,7 +8890,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8442,7 +8902,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8455,7 +8915,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -8473,7 +8933,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8485,7 +8945,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8498,7 +8958,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 type Task struct {
@@ -8520,7 +8980,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8532,7 +8992,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8545,7 +9005,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *Task) GetId() string {
@@ -8634,7 +9094,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8646,7 +9106,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8659,7 +9119,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -8678,7 +9138,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8690,7 +9150,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8703,7 +9163,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -8722,7 +9182,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8734,7 +9194,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8747,7 +9207,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -8766,7 +9226,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8778,7 +9238,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8791,7 +9251,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -8817,7 +9277,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8829,7 +9289,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8842,7 +9302,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *MountRequest) GetName() string {
@@ -8900,7 +9360,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8912,7 +9372,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8925,7 +9385,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *MountInfo) GetName() string {
@@ -8973,7 +9433,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8985,7 +9445,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8998,7 +9458,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -9023,7 +9483,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9035,7 +9495,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9048,7 +9508,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 type ListMountsRequest struct {
@@ -9059,7 +9519,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9071,7 +9531,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9084,7 +9544,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 type ListMountsResponse struct {
@@ -9096,7 +9556,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9108,7 +9568,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9121,7 +9581,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -9142,7 +9602,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9154,7 +9614,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9167,7 +9627,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -9200,7 +9660,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9212,7 +9672,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9225,7 +9685,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -9243,7 +9703,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9255,7 +9715,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9268,7 +9728,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{151}
 }
 
 type AddNodeResponse struct {
@@ -9281,7 +9741,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9293,7 +9753,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9306,7 +9766,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -9331,7 +9791,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vErrorDetail\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\tR\x04hint\"\x12\n" +
-	"\x10GetStatusRequest\"\x90\x06\n" +
+	"\x10GetStatusRequest\"\xb8\b\n" +
 	"\x11GetStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
@@ -9359,7 +9819,20 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05notes\x18\x15 \x03(\tR\x05notes\x12(\n" +
 	"\x04kept\x18\x12 \x03(\v2\x14.atoll.v1.KeptMediumR\x04kept\x12!\n" +
 	"\ffile_systems\x18\x16 \x01(\x05R\vfileSystems\x12\x1c\n" +
-	"\tdatabases\x18\x17 \x01(\x05R\tdatabases\"\xa1\x01\n" +
+	"\tdatabases\x18\x17 \x01(\x05R\tdatabases\x12-\n" +
+	"\bproblems\x18\x18 \x03(\v2\x11.atoll.v1.ProblemR\bproblems\x12\x14\n" +
+	"\x05stale\x18\x19 \x01(\bR\x05stale\x12)\n" +
+	"\x10default_replicas\x18\x1a \x01(\x05R\x0fdefaultReplicas\x12.\n" +
+	"\x13media_below_default\x18\x1b \x01(\x05R\x11mediaBelowDefault\x12$\n" +
+	"\x0eraw_used_bytes\x18\x1c \x01(\x03R\frawUsedBytes\x12,\n" +
+	"\x12raw_reserved_bytes\x18\x1d \x01(\x03R\x10rawReservedBytes\x122\n" +
+	"\x15raw_reclaimable_bytes\x18\x1e \x01(\x03R\x13rawReclaimableBytes\"w\n" +
+	"\aProblem\x12\x12\n" +
+	"\x04code\x18\x01 \x01(\tR\x04code\x12\x1a\n" +
+	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x16\n" +
+	"\x06object\x18\x03 \x01(\tR\x06object\x12\x12\n" +
+	"\x04text\x18\x04 \x01(\tR\x04text\x12\x10\n" +
+	"\x03fix\x18\x05 \x01(\tR\x03fix\"\xa1\x01\n" +
 	"\x06Repair\x12\x14\n" +
 	"\x05moves\x18\x01 \x01(\x05R\x05moves\x12\x12\n" +
 	"\x04lost\x18\x02 \x01(\x05R\x04lost\x12\x14\n" +
@@ -9448,11 +9921,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06origin\x18\x03 \x01(\tR\x06origin\"\x11\n" +
 	"\x0fDiagnoseRequest\"A\n" +
 	"\x10DiagnoseResponse\x12-\n" +
-	"\bfindings\x18\x01 \x03(\v2\x11.atoll.v1.FindingR\bfindings\"E\n" +
+	"\bfindings\x18\x01 \x03(\v2\x11.atoll.v1.FindingR\bfindings\"Y\n" +
 	"\aFinding\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\tR\x05level\x12\x12\n" +
 	"\x04what\x18\x02 \x01(\tR\x04what\x12\x10\n" +
-	"\x03fix\x18\x03 \x01(\tR\x03fix\"A\n" +
+	"\x03fix\x18\x03 \x01(\tR\x03fix\x12\x12\n" +
+	"\x04code\x18\x04 \x01(\tR\x04code\"A\n" +
 	"\x12CreateTokenRequest\x12+\n" +
 	"\x03ttl\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\"a\n" +
 	"\x13CreateTokenResponse\x12\x14\n" +
@@ -9597,7 +10071,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x03R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xbb\n" +
+	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xf3\n" +
 	"\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -9644,7 +10118,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04kind\x18  \x01(\tR\x04kind\x12\x1f\n" +
 	"\vquota_bytes\x18! \x01(\x03R\n" +
 	"quotaBytes\x12\x16\n" +
-	"\x06server\x18\" \x01(\tR\x06server\x1a=\n" +
+	"\x06server\x18\" \x01(\tR\x06server\x126\n" +
+	"\vattachments\x18# \x03(\v2\x14.atoll.v1.AttachmentR\vattachments\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -9661,7 +10136,28 @@ const file_atoll_proto_rawDesc = "" +
 	"\x12_reclaimable_bytesB\x0e\n" +
 	"\f_coded_bytesB\f\n" +
 	"\n" +
-	"_raw_bytes\"\xbd\x03\n" +
+	"_raw_bytes\"\xa2\x01\n" +
+	"\n" +
+	"Attachment\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04host\x18\x02 \x01(\tR\x04host\x12\x1c\n" +
+	"\texclusive\x18\x03 \x01(\bR\texclusive\x124\n" +
+	"\acreated\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x12\x1c\n" +
+	"\tconnected\x18\x05 \x01(\bR\tconnected\"\x95\x01\n" +
+	"\x13AttachVolumeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
+	"\x04host\x18\x03 \x01(\tR\x04host\x12\x12\n" +
+	"\x04slot\x18\x04 \x01(\tR\x04slot\x12\x1c\n" +
+	"\texclusive\x18\x05 \x01(\bR\texclusive\x12\x14\n" +
+	"\x05force\x18\x06 \x01(\bR\x05force\"D\n" +
+	"\x14AttachVolumeResponse\x12,\n" +
+	"\x06fenced\x18\x01 \x03(\v2\x14.atoll.v1.AttachmentR\x06fenced\"8\n" +
+	"\x12FenceVolumeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"C\n" +
+	"\x13FenceVolumeResponse\x12,\n" +
+	"\x06fenced\x18\x01 \x03(\v2\x14.atoll.v1.AttachmentR\x06fenced\"\xbd\x03\n" +
 	"\x13CreateVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -9861,13 +10357,14 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bschedule\x18\x02 \x01(\tR\bschedule\"1\n" +
 	"\x13SetScheduleResponse\x12\x1a\n" +
-	"\bschedule\x18\x01 \x01(\tR\bschedule\"k\n" +
+	"\bschedule\x18\x01 \x01(\tR\bschedule\"\x86\x01\n" +
 	"\x12BeginImportRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x03 \x01(\tR\x02to\x12\x1d\n" +
 	"\n" +
-	"size_bytes\x18\x04 \x01(\x03R\tsizeBytes\"^\n" +
+	"size_bytes\x18\x04 \x01(\x03R\tsizeBytes\x12\x19\n" +
+	"\bin_place\x18\x05 \x01(\bR\ainPlace\"^\n" +
 	"\x13BeginImportResponse\x12\x1b\n" +
 	"\timport_id\x18\x01 \x01(\tR\bimportId\x12\x16\n" +
 	"\x06export\x18\x02 \x01(\tR\x06export\x12\x12\n" +
@@ -10125,7 +10622,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\rBackupCluster\x12\x1e.atoll.v1.BackupClusterRequest\x1a\x1f.atoll.v1.BackupClusterResponse0\x01\x12<\n" +
 	"\n" +
 	"ListEvents\x12\x1b.atoll.v1.ListEventsRequest\x1a\x0f.atoll.v1.Event0\x01\x12>\n" +
-	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xf6\x04\n" +
+	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\x91\x06\n" +
 	"\rVolumeService\x12?\n" +
 	"\fCreateVolume\x12\x1d.atoll.v1.CreateVolumeRequest\x1a\x10.atoll.v1.Volume\x12J\n" +
 	"\vListVolumes\x12\x1c.atoll.v1.ListVolumesRequest\x1a\x1d.atoll.v1.ListVolumesResponse\x129\n" +
@@ -10136,7 +10633,9 @@ const file_atoll_proto_rawDesc = "" +
 	"\rSetRedundancy\x12\x1e.atoll.v1.SetRedundancyRequest\x1a\x10.atoll.v1.Volume\x12A\n" +
 	"\rRecoverVolume\x12\x1e.atoll.v1.RecoverVolumeRequest\x1a\x10.atoll.v1.Volume\x12;\n" +
 	"\n" +
-	"MoveVolume\x12\x1b.atoll.v1.MoveVolumeRequest\x1a\x10.atoll.v1.Volume2\xe3\t\n" +
+	"MoveVolume\x12\x1b.atoll.v1.MoveVolumeRequest\x1a\x10.atoll.v1.Volume\x12M\n" +
+	"\fAttachVolume\x12\x1d.atoll.v1.AttachVolumeRequest\x1a\x1e.atoll.v1.AttachVolumeResponse\x12J\n" +
+	"\vFenceVolume\x12\x1c.atoll.v1.FenceVolumeRequest\x1a\x1d.atoll.v1.FenceVolumeResponse2\xe3\t\n" +
 	"\x0eVersionService\x12P\n" +
 	"\rCreateVersion\x12\x1e.atoll.v1.CreateVersionRequest\x1a\x1f.atoll.v1.CreateVersionResponse\x12D\n" +
 	"\tHoldGroup\x12\x1a.atoll.v1.HoldGroupRequest\x1a\x1b.atoll.v1.HoldGroupResponse\x12L\n" +
@@ -10208,405 +10707,420 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 155)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 161)
 var file_atoll_proto_goTypes = []any{
 	(*ErrorDetail)(nil),              // 0: atoll.v1.ErrorDetail
 	(*GetStatusRequest)(nil),         // 1: atoll.v1.GetStatusRequest
 	(*GetStatusResponse)(nil),        // 2: atoll.v1.GetStatusResponse
-	(*Repair)(nil),                   // 3: atoll.v1.Repair
-	(*Scrub)(nil),                    // 4: atoll.v1.Scrub
-	(*KeptMedium)(nil),               // 5: atoll.v1.KeptMedium
-	(*Process)(nil),                  // 6: atoll.v1.Process
-	(*ListNodesRequest)(nil),         // 7: atoll.v1.ListNodesRequest
-	(*ListNodesResponse)(nil),        // 8: atoll.v1.ListNodesResponse
-	(*Node)(nil),                     // 9: atoll.v1.Node
-	(*SetNodeRequest)(nil),           // 10: atoll.v1.SetNodeRequest
-	(*AddDiskRequest)(nil),           // 11: atoll.v1.AddDiskRequest
-	(*GetConfigRequest)(nil),         // 12: atoll.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),        // 13: atoll.v1.GetConfigResponse
-	(*Setting)(nil),                  // 14: atoll.v1.Setting
-	(*DiagnoseRequest)(nil),          // 15: atoll.v1.DiagnoseRequest
-	(*DiagnoseResponse)(nil),         // 16: atoll.v1.DiagnoseResponse
-	(*Finding)(nil),                  // 17: atoll.v1.Finding
-	(*CreateTokenRequest)(nil),       // 18: atoll.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),      // 19: atoll.v1.CreateTokenResponse
-	(*JoinRequest)(nil),              // 20: atoll.v1.JoinRequest
-	(*JoinResponse)(nil),             // 21: atoll.v1.JoinResponse
-	(*ListControllersRequest)(nil),   // 22: atoll.v1.ListControllersRequest
-	(*ListControllersResponse)(nil),  // 23: atoll.v1.ListControllersResponse
-	(*Controller)(nil),               // 24: atoll.v1.Controller
-	(*AddControllerRequest)(nil),     // 25: atoll.v1.AddControllerRequest
-	(*RemoveControllerRequest)(nil),  // 26: atoll.v1.RemoveControllerRequest
-	(*TakeOfficeRequest)(nil),        // 27: atoll.v1.TakeOfficeRequest
-	(*TakeOfficeResponse)(nil),       // 28: atoll.v1.TakeOfficeResponse
-	(*LeaveOfficeRequest)(nil),       // 29: atoll.v1.LeaveOfficeRequest
-	(*LeaveOfficeResponse)(nil),      // 30: atoll.v1.LeaveOfficeResponse
-	(*RenewCertificateRequest)(nil),  // 31: atoll.v1.RenewCertificateRequest
-	(*RenewCertificateResponse)(nil), // 32: atoll.v1.RenewCertificateResponse
-	(*ListCertificatesRequest)(nil),  // 33: atoll.v1.ListCertificatesRequest
-	(*ListCertificatesResponse)(nil), // 34: atoll.v1.ListCertificatesResponse
-	(*Authority)(nil),                // 35: atoll.v1.Authority
-	(*ReplaceAuthorityRequest)(nil),  // 36: atoll.v1.ReplaceAuthorityRequest
-	(*ShareAuthorityRequest)(nil),    // 37: atoll.v1.ShareAuthorityRequest
-	(*ShareAuthorityResponse)(nil),   // 38: atoll.v1.ShareAuthorityResponse
-	(*Certificate)(nil),              // 39: atoll.v1.Certificate
-	(*RevokeCertificateRequest)(nil), // 40: atoll.v1.RevokeCertificateRequest
-	(*ListTokensRequest)(nil),        // 41: atoll.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),       // 42: atoll.v1.ListTokensResponse
-	(*Token)(nil),                    // 43: atoll.v1.Token
-	(*RevokeTokenRequest)(nil),       // 44: atoll.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),      // 45: atoll.v1.RevokeTokenResponse
-	(*BackupClusterRequest)(nil),     // 46: atoll.v1.BackupClusterRequest
-	(*BackupClusterResponse)(nil),    // 47: atoll.v1.BackupClusterResponse
-	(*Event)(nil),                    // 48: atoll.v1.Event
-	(*ListEventsRequest)(nil),        // 49: atoll.v1.ListEventsRequest
-	(*GetLoadRequest)(nil),           // 50: atoll.v1.GetLoadRequest
-	(*GetLoadResponse)(nil),          // 51: atoll.v1.GetLoadResponse
-	(*MediumLoad)(nil),               // 52: atoll.v1.MediumLoad
-	(*OperationLoad)(nil),            // 53: atoll.v1.OperationLoad
-	(*NodeLoad)(nil),                 // 54: atoll.v1.NodeLoad
-	(*Volume)(nil),                   // 55: atoll.v1.Volume
-	(*CreateVolumeRequest)(nil),      // 56: atoll.v1.CreateVolumeRequest
-	(*SetRedundancyRequest)(nil),     // 57: atoll.v1.SetRedundancyRequest
-	(*RecoverVolumeRequest)(nil),     // 58: atoll.v1.RecoverVolumeRequest
-	(*MoveVolumeRequest)(nil),        // 59: atoll.v1.MoveVolumeRequest
-	(*ListVolumesRequest)(nil),       // 60: atoll.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),      // 61: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),         // 62: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),      // 63: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),      // 64: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),     // 65: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),       // 66: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),      // 67: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                  // 68: atoll.v1.Version
-	(*CreateVersionRequest)(nil),     // 69: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),    // 70: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),         // 71: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),        // 72: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),       // 73: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),      // 74: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),     // 75: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),     // 76: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),     // 77: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),    // 78: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),    // 79: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),    // 80: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),   // 81: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),      // 82: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),           // 83: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),      // 84: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),     // 85: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                    // 86: atoll.v1.Child
-	(*DiffRequest)(nil),              // 87: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),             // 88: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                // 89: atoll.v1.KeyChange
-	(*Extent)(nil),                   // 90: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),       // 91: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),      // 92: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),       // 93: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),      // 94: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),      // 95: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),       // 96: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),      // 97: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),        // 98: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),       // 99: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                    // 100: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),     // 101: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),   // 102: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),  // 103: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),     // 104: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),    // 105: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),          // 106: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),            // 107: atoll.v1.RenameRequest
-	(*ChangeOwnerRequest)(nil),       // 108: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),     // 109: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                   // 110: atoll.v1.Limits
-	(*Limit)(nil),                    // 111: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),          // 112: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                    // 113: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),         // 114: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),               // 115: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),       // 116: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),         // 117: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),        // 118: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),      // 119: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),        // 120: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),       // 121: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                     // 122: atoll.v1.User
-	(*CreateUserRequest)(nil),        // 123: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),         // 124: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),        // 125: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),        // 126: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),      // 127: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),       // 128: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),      // 129: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),        // 130: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),       // 131: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                     // 132: atoll.v1.Task
-	(*ListTasksRequest)(nil),         // 133: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),        // 134: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),           // 135: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),        // 136: atoll.v1.CancelTaskRequest
-	(*MountRequest)(nil),             // 137: atoll.v1.MountRequest
-	(*MountInfo)(nil),                // 138: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),           // 139: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),          // 140: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),        // 141: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),       // 142: atoll.v1.ListMountsResponse
-	(*InjectRequest)(nil),            // 143: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),           // 144: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),           // 145: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),          // 146: atoll.v1.AddNodeResponse
-	nil,                              // 147: atoll.v1.Volume.PropertiesEntry
-	nil,                              // 148: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                              // 149: atoll.v1.Version.PropertiesEntry
-	nil,                              // 150: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                              // 151: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                              // 152: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                              // 153: atoll.v1.Entry.PropertiesEntry
-	nil,                              // 154: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),    // 155: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 156: google.protobuf.Duration
+	(*Problem)(nil),                  // 3: atoll.v1.Problem
+	(*Repair)(nil),                   // 4: atoll.v1.Repair
+	(*Scrub)(nil),                    // 5: atoll.v1.Scrub
+	(*KeptMedium)(nil),               // 6: atoll.v1.KeptMedium
+	(*Process)(nil),                  // 7: atoll.v1.Process
+	(*ListNodesRequest)(nil),         // 8: atoll.v1.ListNodesRequest
+	(*ListNodesResponse)(nil),        // 9: atoll.v1.ListNodesResponse
+	(*Node)(nil),                     // 10: atoll.v1.Node
+	(*SetNodeRequest)(nil),           // 11: atoll.v1.SetNodeRequest
+	(*AddDiskRequest)(nil),           // 12: atoll.v1.AddDiskRequest
+	(*GetConfigRequest)(nil),         // 13: atoll.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),        // 14: atoll.v1.GetConfigResponse
+	(*Setting)(nil),                  // 15: atoll.v1.Setting
+	(*DiagnoseRequest)(nil),          // 16: atoll.v1.DiagnoseRequest
+	(*DiagnoseResponse)(nil),         // 17: atoll.v1.DiagnoseResponse
+	(*Finding)(nil),                  // 18: atoll.v1.Finding
+	(*CreateTokenRequest)(nil),       // 19: atoll.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),      // 20: atoll.v1.CreateTokenResponse
+	(*JoinRequest)(nil),              // 21: atoll.v1.JoinRequest
+	(*JoinResponse)(nil),             // 22: atoll.v1.JoinResponse
+	(*ListControllersRequest)(nil),   // 23: atoll.v1.ListControllersRequest
+	(*ListControllersResponse)(nil),  // 24: atoll.v1.ListControllersResponse
+	(*Controller)(nil),               // 25: atoll.v1.Controller
+	(*AddControllerRequest)(nil),     // 26: atoll.v1.AddControllerRequest
+	(*RemoveControllerRequest)(nil),  // 27: atoll.v1.RemoveControllerRequest
+	(*TakeOfficeRequest)(nil),        // 28: atoll.v1.TakeOfficeRequest
+	(*TakeOfficeResponse)(nil),       // 29: atoll.v1.TakeOfficeResponse
+	(*LeaveOfficeRequest)(nil),       // 30: atoll.v1.LeaveOfficeRequest
+	(*LeaveOfficeResponse)(nil),      // 31: atoll.v1.LeaveOfficeResponse
+	(*RenewCertificateRequest)(nil),  // 32: atoll.v1.RenewCertificateRequest
+	(*RenewCertificateResponse)(nil), // 33: atoll.v1.RenewCertificateResponse
+	(*ListCertificatesRequest)(nil),  // 34: atoll.v1.ListCertificatesRequest
+	(*ListCertificatesResponse)(nil), // 35: atoll.v1.ListCertificatesResponse
+	(*Authority)(nil),                // 36: atoll.v1.Authority
+	(*ReplaceAuthorityRequest)(nil),  // 37: atoll.v1.ReplaceAuthorityRequest
+	(*ShareAuthorityRequest)(nil),    // 38: atoll.v1.ShareAuthorityRequest
+	(*ShareAuthorityResponse)(nil),   // 39: atoll.v1.ShareAuthorityResponse
+	(*Certificate)(nil),              // 40: atoll.v1.Certificate
+	(*RevokeCertificateRequest)(nil), // 41: atoll.v1.RevokeCertificateRequest
+	(*ListTokensRequest)(nil),        // 42: atoll.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),       // 43: atoll.v1.ListTokensResponse
+	(*Token)(nil),                    // 44: atoll.v1.Token
+	(*RevokeTokenRequest)(nil),       // 45: atoll.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),      // 46: atoll.v1.RevokeTokenResponse
+	(*BackupClusterRequest)(nil),     // 47: atoll.v1.BackupClusterRequest
+	(*BackupClusterResponse)(nil),    // 48: atoll.v1.BackupClusterResponse
+	(*Event)(nil),                    // 49: atoll.v1.Event
+	(*ListEventsRequest)(nil),        // 50: atoll.v1.ListEventsRequest
+	(*GetLoadRequest)(nil),           // 51: atoll.v1.GetLoadRequest
+	(*GetLoadResponse)(nil),          // 52: atoll.v1.GetLoadResponse
+	(*MediumLoad)(nil),               // 53: atoll.v1.MediumLoad
+	(*OperationLoad)(nil),            // 54: atoll.v1.OperationLoad
+	(*NodeLoad)(nil),                 // 55: atoll.v1.NodeLoad
+	(*Volume)(nil),                   // 56: atoll.v1.Volume
+	(*Attachment)(nil),               // 57: atoll.v1.Attachment
+	(*AttachVolumeRequest)(nil),      // 58: atoll.v1.AttachVolumeRequest
+	(*AttachVolumeResponse)(nil),     // 59: atoll.v1.AttachVolumeResponse
+	(*FenceVolumeRequest)(nil),       // 60: atoll.v1.FenceVolumeRequest
+	(*FenceVolumeResponse)(nil),      // 61: atoll.v1.FenceVolumeResponse
+	(*CreateVolumeRequest)(nil),      // 62: atoll.v1.CreateVolumeRequest
+	(*SetRedundancyRequest)(nil),     // 63: atoll.v1.SetRedundancyRequest
+	(*RecoverVolumeRequest)(nil),     // 64: atoll.v1.RecoverVolumeRequest
+	(*MoveVolumeRequest)(nil),        // 65: atoll.v1.MoveVolumeRequest
+	(*ListVolumesRequest)(nil),       // 66: atoll.v1.ListVolumesRequest
+	(*ListVolumesResponse)(nil),      // 67: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),         // 68: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),      // 69: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),      // 70: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),     // 71: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),       // 72: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),      // 73: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                  // 74: atoll.v1.Version
+	(*CreateVersionRequest)(nil),     // 75: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),    // 76: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),         // 77: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),        // 78: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),       // 79: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),      // 80: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),     // 81: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),     // 82: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),     // 83: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),    // 84: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),    // 85: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),    // 86: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),   // 87: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),      // 88: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),           // 89: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),      // 90: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),     // 91: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                    // 92: atoll.v1.Child
+	(*DiffRequest)(nil),              // 93: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),             // 94: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                // 95: atoll.v1.KeyChange
+	(*Extent)(nil),                   // 96: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),       // 97: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),      // 98: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),       // 99: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),      // 100: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),      // 101: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),       // 102: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),      // 103: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),        // 104: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),       // 105: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                    // 106: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),     // 107: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),   // 108: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),  // 109: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),     // 110: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),    // 111: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),          // 112: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),            // 113: atoll.v1.RenameRequest
+	(*ChangeOwnerRequest)(nil),       // 114: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),     // 115: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                   // 116: atoll.v1.Limits
+	(*Limit)(nil),                    // 117: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),          // 118: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                    // 119: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),         // 120: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),               // 121: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),       // 122: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),         // 123: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),        // 124: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),      // 125: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),        // 126: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),       // 127: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                     // 128: atoll.v1.User
+	(*CreateUserRequest)(nil),        // 129: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),         // 130: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),        // 131: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),        // 132: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),      // 133: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),       // 134: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),      // 135: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),        // 136: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),       // 137: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                     // 138: atoll.v1.Task
+	(*ListTasksRequest)(nil),         // 139: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),        // 140: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),           // 141: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),        // 142: atoll.v1.CancelTaskRequest
+	(*MountRequest)(nil),             // 143: atoll.v1.MountRequest
+	(*MountInfo)(nil),                // 144: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),           // 145: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),          // 146: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),        // 147: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),       // 148: atoll.v1.ListMountsResponse
+	(*InjectRequest)(nil),            // 149: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),           // 150: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),           // 151: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),          // 152: atoll.v1.AddNodeResponse
+	nil,                              // 153: atoll.v1.Volume.PropertiesEntry
+	nil,                              // 154: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                              // 155: atoll.v1.Version.PropertiesEntry
+	nil,                              // 156: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                              // 157: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                              // 158: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                              // 159: atoll.v1.Entry.PropertiesEntry
+	nil,                              // 160: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),    // 161: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 162: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
-	6,   // 0: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	155, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
-	3,   // 2: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
-	4,   // 3: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
-	5,   // 4: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
-	156, // 5: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	155, // 6: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	155, // 7: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
-	9,   // 8: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	156, // 9: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	155, // 10: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
-	14,  // 11: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	17,  // 12: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	156, // 13: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	155, // 14: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
-	24,  // 15: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
-	39,  // 16: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
-	35,  // 17: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	155, // 18: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	155, // 19: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	156, // 20: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	155, // 21: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	155, // 22: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
-	43,  // 23: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	155, // 24: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	155, // 25: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	155, // 26: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	155, // 27: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	155, // 28: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
-	52,  // 29: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
-	54,  // 30: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
-	53,  // 31: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	156, // 32: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	156, // 33: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	155, // 34: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	147, // 35: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	110, // 36: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	155, // 37: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	148, // 38: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	110, // 39: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	55,  // 40: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	155, // 41: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	155, // 42: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	149, // 43: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	150, // 44: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	68,  // 45: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	69,  // 46: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	68,  // 47: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	68,  // 48: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	68,  // 49: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	151, // 50: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	86,  // 51: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	90,  // 52: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	89,  // 53: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	152, // 54: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	155, // 55: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	153, // 56: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	100, // 57: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	154, // 58: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	111, // 59: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	111, // 60: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	111, // 61: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	111, // 62: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	111, // 63: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	111, // 64: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	110, // 65: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	155, // 66: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	155, // 67: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	155, // 68: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	155, // 69: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	115, // 70: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	155, // 71: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	155, // 72: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	122, // 73: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	156, // 74: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	155, // 75: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	155, // 76: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	155, // 77: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	132, // 78: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	138, // 79: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	156, // 80: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	1,   // 81: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	7,   // 82: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	10,  // 83: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	11,  // 84: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	12,  // 85: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	15,  // 86: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	18,  // 87: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	20,  // 88: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	22,  // 89: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	25,  // 90: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	26,  // 91: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	27,  // 92: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	29,  // 93: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	31,  // 94: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	33,  // 95: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	40,  // 96: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	36,  // 97: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	37,  // 98: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	41,  // 99: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	44,  // 100: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	46,  // 101: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	49,  // 102: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	50,  // 103: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	56,  // 104: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	60,  // 105: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	62,  // 106: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	63,  // 107: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	64,  // 108: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	66,  // 109: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	57,  // 110: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	58,  // 111: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	59,  // 112: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	69,  // 113: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	71,  // 114: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	73,  // 115: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	74,  // 116: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	76,  // 117: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	77,  // 118: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	79,  // 119: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	80,  // 120: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	82,  // 121: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	83,  // 122: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	84,  // 123: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	87,  // 124: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	91,  // 125: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	93,  // 126: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	95,  // 127: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	96,  // 128: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	98,  // 129: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	101, // 130: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	102, // 131: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	104, // 132: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	106, // 133: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	107, // 134: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	108, // 135: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	109, // 136: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	114, // 137: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	112, // 138: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	116, // 139: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	117, // 140: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	119, // 141: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	120, // 142: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	123, // 143: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	124, // 144: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	126, // 145: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	130, // 146: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	127, // 147: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	128, // 148: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	133, // 149: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	135, // 150: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	136, // 151: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	137, // 152: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	139, // 153: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	141, // 154: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	143, // 155: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	145, // 156: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	2,   // 157: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	8,   // 158: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	9,   // 159: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	9,   // 160: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	13,  // 161: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	16,  // 162: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	19,  // 163: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	21,  // 164: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	23,  // 165: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	23,  // 166: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	23,  // 167: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	28,  // 168: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	30,  // 169: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	32,  // 170: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	34,  // 171: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	39,  // 172: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	34,  // 173: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	38,  // 174: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	42,  // 175: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	45,  // 176: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	47,  // 177: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	48,  // 178: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	51,  // 179: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	55,  // 180: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	61,  // 181: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	55,  // 182: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	55,  // 183: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	65,  // 184: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	67,  // 185: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	55,  // 186: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	55,  // 187: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	55,  // 188: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	70,  // 189: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	72,  // 190: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	70,  // 191: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	75,  // 192: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	68,  // 193: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	78,  // 194: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	68,  // 195: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	81,  // 196: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	55,  // 197: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	132, // 198: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	85,  // 199: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	88,  // 200: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	92,  // 201: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	94,  // 202: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	68,  // 203: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	97,  // 204: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	99,  // 205: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	100, // 206: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	103, // 207: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	105, // 208: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	100, // 209: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	100, // 210: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	100, // 211: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	100, // 212: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	110, // 213: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	113, // 214: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	115, // 215: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	118, // 216: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	100, // 217: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	121, // 218: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	122, // 219: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	125, // 220: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	122, // 221: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	131, // 222: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	122, // 223: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	129, // 224: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	134, // 225: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	132, // 226: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	132, // 227: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	138, // 228: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	140, // 229: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	142, // 230: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	144, // 231: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	146, // 232: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	157, // [157:233] is the sub-list for method output_type
-	81,  // [81:157] is the sub-list for method input_type
-	81,  // [81:81] is the sub-list for extension type_name
-	81,  // [81:81] is the sub-list for extension extendee
-	0,   // [0:81] is the sub-list for field type_name
+	7,   // 0: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
+	161, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	4,   // 2: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
+	5,   // 3: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
+	6,   // 4: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
+	3,   // 5: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
+	162, // 6: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	161, // 7: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	161, // 8: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	10,  // 9: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
+	162, // 10: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	161, // 11: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	15,  // 12: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
+	18,  // 13: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
+	162, // 14: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	161, // 15: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	25,  // 16: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
+	40,  // 17: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
+	36,  // 18: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
+	161, // 19: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	161, // 20: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	162, // 21: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	161, // 22: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	161, // 23: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	44,  // 24: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
+	161, // 25: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	161, // 26: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	161, // 27: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	161, // 28: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	161, // 29: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	53,  // 30: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
+	55,  // 31: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
+	54,  // 32: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
+	162, // 33: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	162, // 34: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	161, // 35: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	153, // 36: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	116, // 37: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	161, // 38: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	57,  // 39: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
+	161, // 40: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	57,  // 41: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	57,  // 42: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	154, // 43: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	116, // 44: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	56,  // 45: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	161, // 46: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	161, // 47: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	155, // 48: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	156, // 49: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	74,  // 50: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	75,  // 51: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	74,  // 52: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	74,  // 53: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	74,  // 54: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	157, // 55: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	92,  // 56: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	96,  // 57: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	95,  // 58: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	158, // 59: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	161, // 60: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	159, // 61: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	106, // 62: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	160, // 63: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	117, // 64: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	117, // 65: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	117, // 66: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	117, // 67: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	117, // 68: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	117, // 69: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	116, // 70: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	161, // 71: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	161, // 72: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	161, // 73: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	161, // 74: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	121, // 75: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	161, // 76: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	161, // 77: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	128, // 78: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	162, // 79: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	161, // 80: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	161, // 81: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	161, // 82: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	138, // 83: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	144, // 84: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	162, // 85: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	1,   // 86: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	8,   // 87: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	11,  // 88: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	12,  // 89: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	13,  // 90: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	16,  // 91: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	19,  // 92: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	21,  // 93: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	23,  // 94: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	26,  // 95: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	27,  // 96: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	28,  // 97: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	30,  // 98: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	32,  // 99: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	34,  // 100: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	41,  // 101: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	37,  // 102: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	38,  // 103: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	42,  // 104: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	45,  // 105: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	47,  // 106: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	50,  // 107: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	51,  // 108: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	62,  // 109: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	66,  // 110: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	68,  // 111: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	69,  // 112: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	70,  // 113: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	72,  // 114: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	63,  // 115: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	64,  // 116: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	65,  // 117: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	58,  // 118: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	60,  // 119: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	75,  // 120: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	77,  // 121: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	79,  // 122: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	80,  // 123: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	82,  // 124: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	83,  // 125: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	85,  // 126: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	86,  // 127: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	88,  // 128: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	89,  // 129: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	90,  // 130: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	93,  // 131: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	97,  // 132: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	99,  // 133: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	101, // 134: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	102, // 135: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	104, // 136: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	107, // 137: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	108, // 138: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	110, // 139: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	112, // 140: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	113, // 141: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	114, // 142: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	115, // 143: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	120, // 144: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	118, // 145: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	122, // 146: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	123, // 147: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	125, // 148: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	126, // 149: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	129, // 150: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	130, // 151: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	132, // 152: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	136, // 153: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	133, // 154: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	134, // 155: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	139, // 156: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	141, // 157: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	142, // 158: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	143, // 159: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	145, // 160: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	147, // 161: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	149, // 162: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	151, // 163: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	2,   // 164: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	9,   // 165: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	10,  // 166: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	10,  // 167: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	14,  // 168: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	17,  // 169: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	20,  // 170: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	22,  // 171: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	24,  // 172: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	24,  // 173: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	24,  // 174: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	29,  // 175: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	31,  // 176: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	33,  // 177: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	35,  // 178: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	40,  // 179: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	35,  // 180: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	39,  // 181: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	43,  // 182: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	46,  // 183: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	48,  // 184: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	49,  // 185: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	52,  // 186: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	56,  // 187: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	67,  // 188: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	56,  // 189: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	56,  // 190: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	71,  // 191: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	73,  // 192: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	56,  // 193: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	56,  // 194: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	56,  // 195: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	59,  // 196: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	61,  // 197: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	76,  // 198: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	78,  // 199: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	76,  // 200: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	81,  // 201: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	74,  // 202: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	84,  // 203: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	74,  // 204: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	87,  // 205: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	56,  // 206: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	138, // 207: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	91,  // 208: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	94,  // 209: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	98,  // 210: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	100, // 211: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	74,  // 212: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	103, // 213: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	105, // 214: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	106, // 215: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	109, // 216: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	111, // 217: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	106, // 218: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	106, // 219: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	106, // 220: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	106, // 221: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	116, // 222: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	119, // 223: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	121, // 224: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	124, // 225: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	106, // 226: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	127, // 227: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	128, // 228: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	131, // 229: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	128, // 230: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	137, // 231: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	128, // 232: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	135, // 233: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	140, // 234: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	138, // 235: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	138, // 236: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	144, // 237: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	146, // 238: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	148, // 239: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	150, // 240: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	152, // 241: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	164, // [164:242] is the sub-list for method output_type
+	86,  // [86:164] is the sub-list for method input_type
+	86,  // [86:86] is the sub-list for extension type_name
+	86,  // [86:86] is the sub-list for extension extendee
+	0,   // [0:86] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -10614,16 +11128,16 @@ func file_atoll_proto_init() {
 	if File_atoll_proto != nil {
 		return
 	}
-	file_atoll_proto_msgTypes[55].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[76].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[126].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[56].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[82].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[132].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   155,
+			NumMessages:   161,
 			NumExtensions: 0,
 			NumServices:   10,
 		},

@@ -1,7 +1,7 @@
 // Package blockdev makes a local block device out of a volume. It needs root.
 //
-// With AttachKernel the kernel's NBD driver talks to the server and no byte
-// passes through this process. Where the kernel has no such driver, Attach makes
+// With AttachKernel the kernel's NBD driver talks to an NBD server, which may
+// be this process. Where the kernel has no such driver, Attach makes
 // the volume one file in a private FUSE mount and a loop device on that file
 // (/dev/fuse and /dev/loop-control are needed).
 //
@@ -29,7 +29,7 @@ import (
 )
 
 // Device is the volume behind the block device. Its methods are called
-// concurrently.
+// concurrently, and bound their own waits.
 type Device interface {
 	Size() int64
 	ReadAt(ctx context.Context, p []byte, off int64) error
@@ -38,9 +38,6 @@ type Device interface {
 	Trim(ctx context.Context, off, n int64) error
 	Zero(ctx context.Context, off, n int64) error
 }
-
-// requestTimeout bounds a request of the kernel.
-const requestTimeout = 2 * time.Minute
 
 // Attached is a block device being served. Detach it before the process ends.
 type Attached struct {
@@ -84,7 +81,7 @@ func (a *Attached) setLoop(path string, sectorBytes int, readOnly bool) error {
 		return fmt.Errorf("open loop control: %v: %w", err, atoll.ErrUnsupported)
 	}
 	defer ctl.Close()
-	mode, flags := os.O_RDWR, uint32(unix.LO_FLAGS_AUTOCLEAR|unix.LO_FLAGS_DIRECT_IO)
+	mode, flags := os.O_RDWR, uint32(unix.LO_FLAGS_AUTOCLEAR|unix.LO_FLAGS_DIRECT_IO|unix.LO_FLAGS_PARTSCAN)
 	if readOnly {
 		mode, flags = os.O_RDONLY, flags|unix.LO_FLAGS_READ_ONLY
 	}
@@ -116,7 +113,7 @@ func (a *Attached) setLoop(path string, sectorBytes int, readOnly bool) error {
 			return fmt.Errorf("set up %s: %v: %w", name, err, atoll.ErrUnsupported)
 		}
 	}
-	return fmt.Errorf("set up a loop device: all were taken: %w", atoll.ErrBusy)
+	return fmt.Errorf("set up a loop device: none is free: %w", atoll.ErrBusy)
 }
 
 // Detach flushes and removes the block device and its mount. It fails with
@@ -143,6 +140,26 @@ func (a *Attached) Detach() error {
 	return a.err
 }
 
+// Resize gives the block device the size that its Device has now.
+func (a *Attached) Resize(int64) error {
+	var stat unix.Statx_t // the kernel takes the size from the file's cached attributes
+	err := unix.Statx(unix.AT_FDCWD, filepath.Join(a.dir, "disk"), unix.AT_STATX_FORCE_SYNC, unix.STATX_SIZE, &stat)
+	if err == nil {
+		err = unix.IoctlSetInt(int(a.loop.Fd()), unix.LOOP_SET_CAPACITY, 0)
+	}
+	if err != nil {
+		return fmt.Errorf("resize %s: %w", a.Path, err)
+	}
+	return nil
+}
+
+// MarkIOFlusher tells the kernel that this process serves a block device, so that its
+// allocations do not wait for writes to that device. Where the kernel or the process's
+// capabilities do not allow it, nothing changes. Call it before AttachKernel.
+func MarkIOFlusher() {
+	_, _, _ = syscall.AllThreadsSyscall6(unix.SYS_PRCTL, unix.PR_SET_IO_FLUSHER, 1, 0, 0, 0, 0)
+}
+
 // Wait returns when the mount has ended.
 func (a *Attached) Wait() { a.server.Wait() }
 
@@ -165,33 +182,14 @@ func (a *Attached) unmount() error {
 	return fmt.Errorf("unmount %s: %v: %w", a.dir, err, atoll.ErrBusy)
 }
 
-// mounted reports whether the block device at path is mounted somewhere.
+// mounted reports whether the block device at path or one of its partitions is mounted, in any
+// namespace, or claimed in another way.
 func mounted(path string) bool {
-	text, err := os.ReadFile("/proc/self/mounts")
-	if err != nil {
-		return false
+	claim, err := os.OpenFile(path, os.O_RDONLY|unix.O_EXCL, 0)
+	if err == nil {
+		_ = claim.Close() // nothing was written
 	}
-	for line := range splitLines(string(text)) {
-		if len(line) > len(path) && line[:len(path)+1] == path+" " {
-			return true
-		}
-	}
-	return false
-}
-
-func splitLines(s string) func(func(string) bool) {
-	return func(yield func(string) bool) {
-		for len(s) > 0 {
-			i := 0
-			for i < len(s) && s[i] != '\n' {
-				i++
-			}
-			if !yield(s[:i]) {
-				return
-			}
-			s = s[min(i+1, len(s)):]
-		}
-	}
+	return errors.Is(err, unix.EBUSY)
 }
 
 // rootNode is the directory with the one file.
@@ -253,8 +251,6 @@ func (d *diskNode) Read(ctx context.Context, _ fs.FileHandle, dest []byte, off i
 	if n <= 0 {
 		return fuse.ReadResultData(nil), 0
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	if err := d.dev.ReadAt(ctx, dest[:n], off); err != nil {
 		return nil, errno(err)
 	}
@@ -265,8 +261,6 @@ func (d *diskNode) Write(ctx context.Context, _ fs.FileHandle, data []byte, off 
 	if off+int64(len(data)) > d.dev.Size() {
 		return 0, syscall.ENOSPC
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	if err := d.dev.WriteAt(ctx, data, off); err != nil {
 		return 0, errno(err)
 	}
@@ -274,16 +268,12 @@ func (d *diskNode) Write(ctx context.Context, _ fs.FileHandle, data []byte, off 
 }
 
 func (d *diskNode) Fsync(ctx context.Context, _ fs.FileHandle, _ uint32) syscall.Errno {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	return errno(d.dev.Flush(ctx))
 }
 
 func (d *diskNode) Flush(context.Context, fs.FileHandle) syscall.Errno { return 0 }
 
 func (d *diskNode) Allocate(ctx context.Context, _ fs.FileHandle, off, size uint64, mode uint32) syscall.Errno {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
 	switch mode &^ unix.FALLOC_FL_KEEP_SIZE {
 	case unix.FALLOC_FL_PUNCH_HOLE:
 		// A hole must read as zeros, which a trim does not promise.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -128,13 +129,21 @@ func TestAttach(t *testing.T) {
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
+	claim, err := os.OpenFile(a.Path, os.O_RDONLY|unix.O_EXCL, 0) // as a mount does
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := a.Detach(); !errors.Is(err, atoll.ErrBusy) {
+		t.Errorf("detach a claimed device: %v", err)
+	}
+	claim.Close()
 	if err := a.Detach(); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.Detach(); err != nil {
 		t.Errorf("second detach: %v", err)
 	}
-	if mounted(a.Path) {
+	if _, err := os.Stat(filepath.Join(a.dir, "disk")); err == nil {
 		t.Error("still mounted")
 	}
 }

@@ -1,6 +1,7 @@
 package blockdev
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -38,6 +39,9 @@ const nbdReadOnly = 1 << 1
 // startTimeout bounds the wait for a device to show its size.
 const startTimeout = 10 * time.Second
 
+// requestTimeout is the default of KernelOptions.Timeout.
+const requestTimeout = 2 * time.Minute
+
 // KernelOptions say what the kernel's NBD driver shall serve.
 type KernelOptions struct {
 	// Conns are TCP or Unix connections to one export, each behind the
@@ -51,6 +55,8 @@ type KernelOptions struct {
 	ReadOnly bool
 	// SectorBytes is the logical sector size: 512 to 4096, a divisor of Size.
 	SectorBytes int
+	// Timeout is how long a request may take before the device fails for good.
+	Timeout time.Duration
 }
 
 // Kernel is a block device of the kernel's NBD driver. The kernel talks to the
@@ -68,6 +74,8 @@ type Kernel struct {
 	done chan struct{}
 	stop atomic.Bool // the end is wanted
 	err  error       // why it ended otherwise; set before done is closed
+
+	sector int64 // bytes
 }
 
 // AttachKernel gives connections to a free device of the kernel's NBD driver. It
@@ -135,7 +143,7 @@ func startKernel(path string, o KernelOptions) (*Kernel, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %v: %w", path, err, atoll.ErrUnsupported)
 	}
-	k := &Kernel{Path: path, file: file, done: make(chan struct{})}
+	k := &Kernel{Path: path, file: file, done: make(chan struct{}), sector: int64(o.SectorBytes)}
 	bound := make(chan error, 1)
 	k.wg.Go(func() { k.serve(o, bound) })
 	if err := <-bound; err != nil {
@@ -145,6 +153,8 @@ func startKernel(path string, o KernelOptions) (*Kernel, error) {
 	if err := k.waitSize(o.Size); err != nil {
 		return nil, errors.Join(err, k.disconnect())
 	}
+	// It fails if the driver was loaded without partitions, or udev has the device open to scan it.
+	_ = unix.IoctlSetInt(int(file.Fd()), unix.BLKRRPART, 0)
 	return k, nil
 }
 
@@ -203,7 +213,7 @@ func (k *Kernel) bind(o KernelOptions) error {
 		{nbdSetBlockSize, o.SectorBytes},
 		{nbdSetSizeBlocks, int(o.Size / int64(o.SectorBytes))},
 		{nbdSetFlags, flags},
-		{nbdSetTimeout, int(requestTimeout / time.Second)},
+		{nbdSetTimeout, int(cmp.Or(o.Timeout, requestTimeout) / time.Second)},
 	} {
 		if err := unix.IoctlSetInt(fd, uint(call.request), call.value); err != nil {
 			err = fmt.Errorf("set up %s (call %#x): %v: %w", k.Path, call.request, err, atoll.ErrUnsupported)
@@ -225,7 +235,7 @@ func (k *Kernel) waitSize(size int64) error {
 		}
 		select {
 		case <-k.done:
-			return fmt.Errorf("start %s: it ended at once: %w", k.Path, errors.Join(k.err, atoll.ErrUnavailable))
+			return fmt.Errorf("start %s: it exited immediately: %w", k.Path, errors.Join(k.err, atoll.ErrUnavailable))
 		case <-timeout:
 			return fmt.Errorf("start %s: no size after %v: %w", k.Path, startTimeout, atoll.ErrTimeout)
 		case <-time.After(2 * time.Millisecond):
@@ -236,6 +246,14 @@ func (k *Kernel) waitSize(size int64) error {
 // Done is closed when the device has ended, also on its own: then the
 // connection is lost and Detach tells why.
 func (k *Kernel) Done() <-chan struct{} { return k.done }
+
+// Resize gives the device a new size, which the export has already.
+func (k *Kernel) Resize(size int64) error {
+	if err := unix.IoctlSetInt(int(k.file.Fd()), nbdSetSizeBlocks, int(size/k.sector)); err != nil {
+		return fmt.Errorf("resize %s: %w", k.Path, err)
+	}
+	return nil
+}
 
 // Detach flushes the device and ends it. It fails with ErrBusy while the device
 // is mounted or otherwise claimed.
@@ -269,6 +287,7 @@ func (k *Kernel) disconnect() error {
 	select {
 	case <-k.done:
 	default:
+		removePartitions(k.file)
 		err = unix.IoctlSetInt(int(k.file.Fd()), nbdDisconnect, 0)
 		select {
 		case <-k.done:
@@ -284,26 +303,16 @@ func (k *Kernel) disconnect() error {
 	return errors.Join(err, cerr)
 }
 
-// SectorBytes chooses the logical sector size of a device of size bytes by what
-// its first bytes say: a partition table or file system made with 512 byte
-// sectors is of no use on larger ones. An empty device gets 4096, which spares
-// the server from changing parts of blocks. head should hold 8 KiB if the device
-// is that large.
+// SectorBytes chooses the logical sector size of a device of size bytes. It is 512, on which
+// everything works that was made for larger sectors, except for a partition table. So only a
+// GPT for 4096, which cannot be made on this device, changes it. head should hold 8 KiB if the
+// device is that large.
 func SectorBytes(head []byte, size int64) int {
 	at := func(off int, text string) bool {
 		return len(head) >= off+len(text) && string(head[off:off+len(text)]) == text
 	}
-	switch {
-	case size%4096 != 0:
-		return 512
-	case at(4096, "EFI PART"):
+	if size%4096 == 0 && at(4096, "EFI PART") && !at(512, "EFI PART") {
 		return 4096
-	case at(512, "EFI PART"), at(510, "\x55\xaa"):
-		return 512
-	case at(0, "XFSB") && len(head) >= 104:
-		if n := int(head[102])<<8 | int(head[103]); n == 512 || n == 1024 || n == 2048 {
-			return n
-		}
 	}
-	return 4096
+	return 512
 }

@@ -92,8 +92,13 @@ func (g *Gateway) cloneFile(ctx context.Context, q url.Values, out answer) error
 	if checkPath(dest) != nil {
 		return snapInternal
 	}
+	if err := g.ownAbove(ctx, &call{Owner: user}, dest); CodeOf(err) == AuthFail {
+		return err
+	} else if err != nil {
+		return snapInternal // Curve's code for a missing directory
+	}
 	if old, err := g.find(ctx, dest); err == nil {
-		if t, ok := clonedBy(old); ok {
+		if t, ok := clonedBy(old); ok && mayUse(user, old.entry) {
 			out["UUID"] = t.UUID // asked before
 			return nil
 		}
@@ -145,7 +150,7 @@ func clonedBy(n *node) (task, bool) {
 // path, of which a version is made for the purpose.
 func (g *Gateway) cloneSource(ctx context.Context, user, source string) (*node, uint64, error) {
 	if _, _, ok := unpackUUID(source, kindSnapshot); ok {
-		s, n, err := g.snapshot(ctx, source)
+		s, n, err := g.snapshot(ctx, user, source)
 		if err == nil && s.User != user {
 			err = snapInvalidUser
 		}
@@ -154,7 +159,7 @@ func (g *Gateway) cloneSource(ctx context.Context, user, source string) (*node, 
 	if checkPath(source) != nil {
 		return nil, 0, snapNotExist
 	}
-	n, err := g.file(ctx, rootUser, source)
+	n, err := g.file(ctx, user, source)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -202,7 +207,7 @@ func (g *Gateway) recoverFile(ctx context.Context, q url.Values, out answer) err
 	if _, err := g.find(ctx, dest); err != nil {
 		return err
 	}
-	s, n, err := g.snapshot(ctx, q.Get("Source"))
+	s, n, err := g.snapshot(ctx, user, q.Get("Source"))
 	switch {
 	case err != nil:
 		return err
@@ -234,8 +239,9 @@ func holderOf(e *atollv1.Entry) holder {
 	return holder{id: e.Id, path: e.Path, owner: e.Owner, number: e.Number, tasks: parseTasks(e.Properties[propTask])}
 }
 
-// task finds a task by its UUID, and which it is.
-func (g *Gateway) task(ctx context.Context, uuid string) (holder, int, error) {
+// task finds a task by its UUID, and which it is. It refuses a user who does not own
+// the task's volume.
+func (g *Gateway) task(ctx context.Context, user, uuid string) (holder, int, error) {
 	medium, _, ok := unpackUUID(uuid, kindTask)
 	if !ok {
 		return holder{}, 0, snapNotExist
@@ -243,6 +249,9 @@ func (g *Gateway) task(ctx context.Context, uuid string) (holder, int, error) {
 	e, err := g.b.GetEntry(ctx, &atollv1.GetEntryRequest{Id: medium})
 	if err != nil {
 		return holder{}, 0, err
+	}
+	if !mayUse(user, e) {
+		return holder{}, 0, snapInvalidUser
 	}
 	h := holderOf(e)
 	for i, t := range h.tasks {
@@ -263,6 +272,7 @@ func (g *Gateway) progress(ctx context.Context, h holder, i int) (status, percen
 	case t.Flatten == "":
 		return taskMetaInstalled, 5, nil
 	}
+	ctx = asGateway(ctx) // this is the gateway's own work, also while it lists tasks for another user
 	at, err := g.b.GetTask(ctx, &atollv1.GetTaskRequest{Id: t.Flatten})
 	if errors.Is(err, atoll.ErrNotExist) {
 		at, err = g.b.Flatten(ctx, &atollv1.FlattenRequest{Name: h.path})
@@ -316,7 +326,7 @@ func (g *Gateway) infos(ctx context.Context, h holder) (out []TaskInfo, err erro
 
 // allTasks tells of the tasks of all volumes.
 func (g *Gateway) allTasks(ctx context.Context) (out []TaskInfo, err error) {
-	err = g.eachVolume(ctx, func(v *atollv1.Volume) error {
+	err = g.eachVolume(asGateway(ctx), func(v *atollv1.Volume) error {
 		tasks := parseTasks(v.Properties[propTask])
 		if len(tasks) == 0 {
 			return nil
@@ -330,7 +340,7 @@ func (g *Gateway) allTasks(ctx context.Context) (out []TaskInfo, err error) {
 
 // flatten makes a lazy clone independent of its source, in the background.
 func (g *Gateway) flatten(ctx context.Context, q url.Values, _ answer) error {
-	h, i, err := g.task(ctx, q.Get("UUID"))
+	h, i, err := g.task(ctx, q.Get("User"), q.Get("UUID"))
 	if err != nil {
 		return err
 	}
@@ -351,7 +361,7 @@ func (g *Gateway) cloneTasks(ctx context.Context, q url.Values, out answer) erro
 	var all []TaskInfo
 	switch {
 	case q.Has("UUID"):
-		h, i, err := g.task(ctx, q.Get("UUID"))
+		h, i, err := g.task(ctx, user, q.Get("UUID"))
 		if err != nil {
 			return err
 		}
@@ -364,7 +374,7 @@ func (g *Gateway) cloneTasks(ctx context.Context, q url.Values, out answer) erro
 		}
 		all = []TaskInfo{x}
 	case q.Has("File"):
-		n, err := g.file(ctx, rootUser, q.Get("File"))
+		n, err := g.file(ctx, user, q.Get("File"))
 		if err != nil {
 			return err
 		}
@@ -386,7 +396,7 @@ func (g *Gateway) cloneTasks(ctx context.Context, q url.Values, out answer) erro
 
 // cleanTask forgets a task that has ended. One that is not there is forgotten.
 func (g *Gateway) cleanTask(ctx context.Context, q url.Values, _ answer) error {
-	h, i, err := g.task(ctx, q.Get("UUID"))
+	h, i, err := g.task(ctx, q.Get("User"), q.Get("UUID"))
 	switch {
 	case snapCodeOf(err) == snapNotExist:
 		return nil
@@ -418,9 +428,26 @@ func (g *Gateway) taskList(ctx context.Context, q url.Values, out answer) error 
 	return nil
 }
 
+// ownSource refuses a user who does not own the snapshot or volume that source names.
+// A source that does not exist is nobody's.
+func (g *Gateway) ownSource(ctx context.Context, user, source string) (err error) {
+	if _, _, ok := unpackUUID(source, kindSnapshot); ok {
+		_, _, err = g.snapshot(ctx, user, source)
+	} else if checkPath(source) == nil {
+		err = g.own(ctx, &call{Owner: user}, source)
+	}
+	if snapCodeOf(err) == snapNotExist {
+		return nil
+	}
+	return err
+}
+
 // refStatus tells whether clones still need a source: no (0), yes (1), or these
 // lazy ones (2).
 func (g *Gateway) refStatus(ctx context.Context, q url.Values, out answer) error {
+	if err := g.ownSource(ctx, q.Get("User"), q.Get("Source")); err != nil {
+		return err
+	}
 	all, err := g.allTasks(ctx)
 	if err != nil {
 		return err
@@ -431,7 +458,7 @@ func (g *Gateway) refStatus(ctx context.Context, q url.Values, out answer) error
 		case t.Src != q.Get("Source") || t.TaskStatus == taskDone || t.TaskStatus == taskError:
 			continue
 		case t.TaskStatus == taskMetaInstalled:
-			n, err := g.find(ctx, t.File)
+			n, err := g.find(asGateway(ctx), t.File)
 			if err != nil {
 				continue // gone meanwhile
 			}

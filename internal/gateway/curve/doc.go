@@ -9,13 +9,13 @@
 //
 // # Rules kept
 //
-//   - R1: the order of checks is Curve's: path, caller, owners of the
+//   - U1: the order of checks is Curve's: path, caller, owners of the
 //     directories, owner of the file, then what the call itself asks for.
-//   - R2: whoever is not root is believed, unless the user is marked strict;
+//   - U2: whoever is not root is believed, unless the user is marked strict;
 //     root, and strict users, prove their password with every call.
-//   - R3: sizes, stripes and paths obey Curve's limits here and only here.
-//   - R4: every call ends within its deadline, in a code.
-//   - R5: /RecycleBin is a view of the trash; nothing is stored for it.
+//   - U3: sizes, stripes and paths obey Curve's limits here and only here.
+//   - U4: every call ends within its deadline, in a code.
+//   - U5: /RecycleBin is a view of the trash; nothing is stored for it.
 //
 // The gateway keeps in memory which volumes were opened a moment ago and are not
 // connected yet, and for a second who is strict and what is in the trash. All

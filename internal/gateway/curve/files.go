@@ -1,6 +1,7 @@
 package curve
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,8 +30,12 @@ func (g *Gateway) create(ctx context.Context, in *call, _ *reply) error {
 	if err := checkStripe(in.StripeUnit, in.StripeCount); err != nil {
 		return err
 	}
-	if err := g.vacant(ctx, in.Path); err != nil {
-		return err
+	// The backend refuses the same paths as vacant, except those that only Curve has. So
+	// for all others vacant's lookups are needed only to give a refusal its code.
+	if in.Path == "/" || strings.HasPrefix(in.Path, "/"+recycleBin) {
+		if err := g.vacant(ctx, in.Path); err != nil {
+			return err
+		}
 	}
 	req := &atollv1.CreateVolumeRequest{
 		Name: entryPath(in.Path), SizeBytes: int64(in.Length), Owner: in.Owner, NoParents: true,
@@ -44,6 +49,9 @@ func (g *Gateway) create(ctx context.Context, in *call, _ *reply) error {
 		req.Limits = defaultLimits(in.Length)
 	}
 	_, err := g.b.CreateVolume(ctx, req)
+	if errors.Is(err, atoll.ErrExist) || errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
+		return cmp.Or(g.vacant(ctx, in.Path), err)
+	}
 	return err
 }
 
@@ -244,7 +252,7 @@ func (g *Gateway) rename(ctx context.Context, in *call, _ *reply) error {
 	if err := g.own(ctx, in, in.Path); err != nil {
 		return err
 	}
-	if in.Owner != rootUser {
+	if !in.isRoot() {
 		if err := g.ownTarget(ctx, in, in.NewPath); err != nil {
 			return err
 		}
@@ -299,7 +307,7 @@ func (g *Gateway) changeOwner(ctx context.Context, in *call, _ *reply) error {
 	if err := g.enter(ctx, in, in.Path); err != nil {
 		return err
 	}
-	if in.Owner != rootUser {
+	if !in.isRoot() {
 		return refuse(AuthFail, "only root may change owners")
 	}
 	n, err := g.find(ctx, in.Path)

@@ -12,21 +12,52 @@ import (
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 )
 
-// Backend is the part of the control API that the gateway stands on.
+// Backend is the part of the control API that the gateway stands on. The context of each call has
+// the authenticated caller (api.CallerOf), so that the backend can refuse what a handler has let through.
 type Backend interface {
-	api.Versions
-	api.Names
-	api.Trash
-	api.Users
-	api.Tasks
-	CreateVolume(ctx context.Context, r *atollv1.CreateVolumeRequest) (*atollv1.Volume, error)
-	Volume(ctx context.Context, name string, open bool) (*atollv1.Volume, error)
+	Lookups
+	Changes
+}
+
+// Lookups change nothing. Curve's codes depend on what other users have, so GetEntry must tell
+// anyone an entry's path, kind and owner, and lists of a user's directory or clones must be whole.
+type Lookups interface {
+	GetEntry(ctx context.Context, r *atollv1.GetEntryRequest) (*atollv1.Entry, error)
+	ListDirectory(ctx context.Context, r *atollv1.ListDirectoryRequest) (*atollv1.ListDirectoryResponse, error)
+	ListVersions(ctx context.Context, r *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error)
+	ListChildren(ctx context.Context, r *atollv1.ListChildrenRequest) (*atollv1.ListChildrenResponse, error)
+	ListTrash(ctx context.Context, r *atollv1.ListTrashRequest) (*atollv1.ListTrashResponse, error)
+	GetTask(ctx context.Context, r *atollv1.GetTaskRequest) (*atollv1.Task, error)
+	ListUsers(ctx context.Context, r *atollv1.ListUsersRequest) (*atollv1.ListUsersResponse, error)
+	Authenticate(ctx context.Context, r *atollv1.AuthenticateRequest) (*atollv1.User, error)
 	Volumes(ctx context.Context, after string, limit int) ([]*atollv1.Volume, error)
+}
+
+// Changes change something or give access to data.
+type Changes interface {
+	CreateVolume(ctx context.Context, r *atollv1.CreateVolumeRequest) (*atollv1.Volume, error)
+	CreateVersion(ctx context.Context, r *atollv1.CreateVersionRequest) (*atollv1.CreateVersionResponse, error)
+	CloneVersion(ctx context.Context, r *atollv1.CloneVersionRequest) (*atollv1.Volume, error)
+	RestoreVersion(ctx context.Context, r *atollv1.RestoreVersionRequest) (*atollv1.RestoreVersionResponse, error)
+	DeleteVersion(ctx context.Context, r *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error)
+	Flatten(ctx context.Context, r *atollv1.FlattenRequest) (*atollv1.Task, error)
+	MakeDirectory(ctx context.Context, r *atollv1.MakeDirectoryRequest) (*atollv1.Entry, error)
+	RemoveDirectory(ctx context.Context, r *atollv1.RemoveDirectoryRequest) (*atollv1.RemoveDirectoryResponse, error)
+	Rename(ctx context.Context, r *atollv1.RenameRequest) (*atollv1.Entry, error)
+	ChangeOwner(ctx context.Context, r *atollv1.ChangeOwnerRequest) (*atollv1.Entry, error)
+	SetProperties(ctx context.Context, r *atollv1.SetPropertiesRequest) (*atollv1.Entry, error)
+	SetLimits(ctx context.Context, r *atollv1.SetLimitsRequest) (*atollv1.Limits, error)
+	MoveToTrash(ctx context.Context, r *atollv1.MoveToTrashRequest) (*atollv1.TrashEntry, error)
+	RestoreTrash(ctx context.Context, r *atollv1.RestoreTrashRequest) (*atollv1.Entry, error)
+	PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) (*atollv1.PurgeTrashResponse, error)
+	Volume(ctx context.Context, name string, open bool) (*atollv1.Volume, error)
 	ResizeVolume(ctx context.Context, name string, size int64, shrink bool) (*atollv1.Volume, error)
+	// SetOwnerLimits is SetLimits on behalf of the volume's owner. It returns ErrDenied if
+	// a limit would allow more than the one that an administrator set.
+	SetOwnerLimits(ctx context.Context, r *atollv1.SetLimitsRequest) (*atollv1.Limits, error)
 }
 
 // DefaultRootPassword is what a Curve cluster is shipped with.
@@ -122,6 +153,9 @@ type call struct {
 	host   string // that the client called
 	local  bool   // the client is on this machine
 	strict bool   // every user must prove a password
+
+	checked bool  // authenticate has run
+	refused error // its result
 }
 
 // reply is the body of an answer.
@@ -191,6 +225,9 @@ func (g *Gateway) serveCall(r *http.Request, fn callFunc, strict bool, out *repl
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), g.o.Deadline)
 	defer cancel()
+	if g.authenticate(ctx, in) == nil { // the call reports a failure, in its place among Curve's checks
+		ctx = actingAs(ctx, in.Owner)
+	}
 	err := fn(g, ctx, in, out)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) && CodeOf(err) != OK {
 		return refuse(Failed, fmt.Sprintf("not done within %v: %v", g.o.Deadline, err))

@@ -17,7 +17,7 @@ type Metrics struct {
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m := &Metrics{
 		calls: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "atoll_curve_calls_total", Help: "Calls of Curve's clients by door (call, snapshot), name and code.",
+			Name: "atoll_curve_calls_total", Help: "Calls of Curve's clients by interface (door: call or snapshot), name and code.",
 		}, []string{"door", "call", "code"}),
 		times: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "atoll_curve_call_seconds", Help: "Time that calls of Curve's clients took.",

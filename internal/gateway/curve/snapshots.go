@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/auth"
 )
 
 // snapCode is a result of Curve's snapshot server; all but 0 are negative.
@@ -123,7 +124,7 @@ func (g *Gateway) serveSnapshots(w http.ResponseWriter, r *http.Request, strict 
 		ctx, cancel := context.WithTimeout(r.Context(), snapDeadlineTimes*g.o.Deadline)
 		defer cancel()
 		if err = g.authenticateREST(ctx, r, q, strict); err == nil {
-			err = act.fn(g, ctx, q, out)
+			err = act.fn(g, actingAs(ctx, q.Get("User")), q, out)
 		}
 	}
 	code := snapCodeOf(err)
@@ -355,8 +356,14 @@ func (g *Gateway) note(ctx context.Context, n *node, key string) error {
 	return err
 }
 
-// snapshot finds a snapshot by its UUID.
-func (g *Gateway) snapshot(ctx context.Context, uuid string) (s Snapshot, n *node, err error) {
+// mayUse reports whether a user may use the snapshots and tasks of a volume. Who made
+// them is not enough: the volume may have got another owner since.
+func mayUse(user string, volume *atollv1.Entry) bool {
+	return principal(user).May(auth.Write, volume.Owner)
+}
+
+// snapshot finds a snapshot by its UUID, and refuses a user who does not own its volume.
+func (g *Gateway) snapshot(ctx context.Context, user, uuid string) (s Snapshot, n *node, err error) {
 	medium, number, ok := unpackUUID(uuid, kindSnapshot)
 	if !ok {
 		return s, nil, snapNotExist
@@ -364,6 +371,9 @@ func (g *Gateway) snapshot(ctx context.Context, uuid string) (s Snapshot, n *nod
 	e, err := g.b.GetEntry(ctx, &atollv1.GetEntryRequest{Id: medium})
 	if err != nil {
 		return s, nil, err
+	}
+	if !mayUse(user, e) {
+		return s, nil, snapInvalidUser
 	}
 	n = &node{File: fileOf(e), path: e.Path, entry: e}
 	all, err := g.snapshotsOf(ctx, medium, e.Path)
@@ -380,7 +390,7 @@ func (g *Gateway) snapshot(ctx context.Context, uuid string) (s Snapshot, n *nod
 
 // deleteSnapshot removes a snapshot. One that is not there is removed already.
 func (g *Gateway) deleteSnapshot(ctx context.Context, q url.Values, _ answer) error {
-	s, n, err := g.snapshot(ctx, q.Get("UUID"))
+	s, n, err := g.snapshot(ctx, q.Get("User"), q.Get("UUID"))
 	switch {
 	case snapCodeOf(err) == snapNotExist:
 		return nil
@@ -417,7 +427,7 @@ func (g *Gateway) cancelSnapshot(context.Context, url.Values, answer) error { re
 func (g *Gateway) snapshotInfo(ctx context.Context, q url.Values, out answer) error {
 	user, file := q.Get("User"), q.Get("File")
 	if q.Has("UUID") {
-		s, _, err := g.snapshot(ctx, q.Get("UUID"))
+		s, _, err := g.snapshot(ctx, user, q.Get("UUID"))
 		switch {
 		case err != nil:
 			return err
@@ -439,6 +449,7 @@ func (g *Gateway) snapshotInfo(ctx context.Context, q url.Values, out answer) er
 
 // allSnapshots lists those of one file, or of all volumes that ever had any.
 func (g *Gateway) allSnapshots(ctx context.Context, file string) (out []Snapshot, err error) {
+	ctx = asGateway(ctx)
 	if file != "" {
 		n, err := g.file(ctx, rootUser, file)
 		if err != nil || n.entry.Properties[propSnapshots] == "" {

@@ -6,7 +6,8 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 )
 
-// throttle sets one of Curve's six limits of a volume; a limit of 0 removes it.
+// throttle sets one of Curve's six limits of a volume; a limit of 0 removes it. Only
+// root may raise or remove a limit that an administrator set.
 func (g *Gateway) throttle(ctx context.Context, in *call, _ *reply) error {
 	n, err := g.enterFile(ctx, in)
 	if err != nil {
@@ -36,7 +37,11 @@ func (g *Gateway) throttle(ctx context.Context, in *call, _ *reply) error {
 	default:
 		return refuse(ParamError, "unknown throttle "+in.Throttle+"; want IOPS_ or BPS_ with TOTAL, READ or WRITE")
 	}
-	_, err = g.b.SetLimits(ctx, &atollv1.SetLimitsRequest{Name: n.path, Limits: limits})
+	set := g.b.SetOwnerLimits
+	if in.isRoot() {
+		set = g.b.SetLimits
+	}
+	_, err = set(ctx, &atollv1.SetLimitsRequest{Name: n.path, Limits: limits})
 	return err
 }
 

@@ -1,6 +1,7 @@
 package curve
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -36,7 +37,7 @@ func binFile(e *atollv1.TrashEntry) *node {
 // eachTrash calls fn with every volume in the trash until it returns false.
 func (g *Gateway) eachTrash(ctx context.Context, fn func(*atollv1.TrashEntry) bool) error {
 	for after := ""; ; {
-		resp, err := g.b.ListTrash(ctx, &atollv1.ListTrashRequest{After: after, Limit: 1000})
+		resp, err := g.b.ListTrash(asGateway(ctx), &atollv1.ListTrashRequest{After: after, Limit: 1000})
 		if err != nil {
 			return err
 		}
@@ -140,20 +141,26 @@ func (g *Gateway) recover(ctx context.Context, in *call, _ *reply) error {
 	if err := checkPath(in.Path); err != nil {
 		return err
 	}
+	// Curve searches the trash before it looks at the caller. Where everyone needs a password,
+	// that would tell those without one what is there.
+	refused := g.authenticate(ctx, in)
+	if refused != nil && in.strict {
+		return refused
+	}
 	old, err := g.recyclable(ctx, in.Path, in.FileID)
-	if err != nil {
+	if err = cmp.Or(err, refused); err != nil {
 		return err
 	}
-	if err := g.authenticate(ctx, in); err != nil {
-		return err
-	}
-	if in.Owner != rootUser && old.Owner != in.Owner {
+	if !in.owns(old.Owner) {
 		return refuse(AuthFail, "the file in the recycle bin belongs to "+old.Owner)
 	}
 	if err := g.ownTarget(ctx, in, "/"+old.path); err != nil {
 		return err
 	}
 	if err := g.walk(ctx, &call{Owner: rootUser}, in.Path); err != nil {
+		return err
+	}
+	if err := g.ownAbove(ctx, in, in.Path); err != nil {
 		return err
 	}
 	if _, err := g.lookup(ctx, in.Path, false); CodeOf(err) != NotExist {

@@ -134,7 +134,7 @@ func (g *Gateway) walk(ctx context.Context, in *call, path string) error {
 		if !n.dir() {
 			return refuse(Unknown, up+" is not a directory")
 		}
-		if in.Owner != rootUser && n.Owner != in.Owner {
+		if !in.owns(n.Owner) {
 			return refuse(AuthFail, "the directory "+up+" belongs to "+n.Owner)
 		}
 	}
@@ -163,7 +163,7 @@ func (g *Gateway) enterNew(ctx context.Context, in *call) error {
 	if err := g.enter(ctx, in, in.Path); err != nil {
 		return err
 	}
-	if in.Owner == rootUser {
+	if in.isRoot() {
 		return nil
 	}
 	return g.ownAbove(ctx, in, in.Path)
@@ -174,13 +174,16 @@ func (g *Gateway) ownAbove(ctx context.Context, in *call, path string) error {
 	if path == "/" {
 		return refuse(AuthFail, "the root directory belongs to root")
 	}
+	if path == "/"+atoll.MiMeiDir && !in.isRoot() {
+		return refuse(AuthFail, "the name "+path+" is reserved for MiMei")
+	}
 	return g.walk(ctx, in, path)
 }
 
 // own refuses who does not own an existing file with all directories above it.
 // Root passes before anything is looked up.
 func (g *Gateway) own(ctx context.Context, in *call, path string) error {
-	if in.Owner == rootUser {
+	if in.isRoot() {
 		return nil
 	}
 	if err := g.ownAbove(ctx, in, path); err != nil {
@@ -190,7 +193,7 @@ func (g *Gateway) own(ctx context.Context, in *call, path string) error {
 	if err != nil {
 		return err
 	}
-	if n.Owner != in.Owner {
+	if !in.owns(n.Owner) {
 		return refuse(AuthFail, fmt.Sprintf("%s belongs to %s", path, n.Owner))
 	}
 	return nil

@@ -23,8 +23,15 @@ type users struct {
 	}
 }
 
-// authenticate says whether the caller may speak for the owner it names (R2).
+// authenticate says whether the caller may speak for the owner it names (U2).
 func (g *Gateway) authenticate(ctx context.Context, in *call) error {
+	if !in.checked {
+		in.checked, in.refused = true, g.checkCaller(ctx, in)
+	}
+	return in.refused
+}
+
+func (g *Gateway) checkCaller(ctx context.Context, in *call) error {
 	if in.Owner == "" {
 		return refuse(AuthFail, "the owner is empty")
 	}
@@ -55,7 +62,7 @@ func (g *Gateway) user(ctx context.Context, name string) (*atollv1.User, error) 
 		return list[name], nil
 	}
 	now := time.Now()
-	resp, err := g.b.ListUsers(ctx, &atollv1.ListUsersRequest{})
+	resp, err := g.b.ListUsers(asGateway(ctx), &atollv1.ListUsersRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +79,7 @@ func (g *Gateway) user(ctx context.Context, name string) (*atollv1.User, error) 
 // prove checks a password. Servers remember which were right, so that this is
 // quick from the second time on.
 func (g *Gateway) prove(ctx context.Context, name, password string) error {
-	_, err := g.b.Authenticate(ctx, &atollv1.AuthenticateRequest{Name: name, Password: password})
+	_, err := g.b.Authenticate(asGateway(ctx), &atollv1.AuthenticateRequest{Name: name, Password: password})
 	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrDenied) || errors.Is(err, atoll.ErrInvalid) {
 		return refuse(AuthFail, "the password of "+name+" is wrong")
 	}

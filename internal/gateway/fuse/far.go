@@ -79,33 +79,69 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 	if err = errors.Join(err, file.Close()); err != nil {
 		return errors.Join(err, conn.Close(), unix.Close(fds[0]))
 	}
+	var guard *screen
+	if o.Guest != nil {
+		guard = newScreen()
+	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	ended := make(chan error, 1)
 	wg.Go(func() {
 		// Its end is that of the mount, whatever the reason.
-		_ = pass(conn, func(p []byte) error { _, err := near.Write(p); return err })
+		ended <- pass(conn, func(p []byte) error { return deliver(p, conn, near, guard) })
 		_, _ = conn.Close(), near.Close()
 	})
 	wg.Go(func() {
-		buf := make([]byte, farMessage)
-		for {
-			n, err := near.Read(buf)
-			if err == nil && n > 0 {
-				err = send(conn, buf[:n])
-			}
-			if err != nil || n == 0 {
-				_, _ = conn.Close(), near.Close()
-				return
-			}
-		}
+		sendReplies(conn, near, guard)
+		_, _ = conn.Close(), near.Close()
 	})
 	o.far = true
 	m, err := New(f, fmt.Sprintf("/dev/fd/%d", fds[0]), o)
 	if err != nil {
 		return errors.Join(err, conn.Close(), near.Close())
 	}
+	err = <-ended
+	m.cancel() // or a request that waits for a lock would keep the mount
 	m.wg.Wait()
+	if errors.Is(err, atoll.ErrInvalid) {
+		return err
+	}
 	return nil
+}
+
+// deliver gives a request to the library, if guard is nil or admits it.
+func deliver(p []byte, conn, library net.Conn, guard *screen) error {
+	if guard != nil {
+		errno, err := guard.admit(p)
+		if err != nil {
+			return err
+		}
+		if errno != 0 {
+			return send(conn, replyTo(binary.NativeEndian.Uint64(p[8:]), errno, nil))
+		}
+	}
+	_, err := library.Write(p)
+	return err
+}
+
+// sendReplies sends what the library writes, until either side ends. guard may be nil.
+func sendReplies(conn, library net.Conn, guard *screen) {
+	if guard != nil {
+		defer close(guard.ended)
+	}
+	buf := make([]byte, farMessage)
+	for {
+		n, err := library.Read(buf)
+		if err != nil || n == 0 {
+			return
+		}
+		if guard != nil {
+			guard.answered(buf[:n])
+		}
+		if send(conn, buf[:n]) != nil {
+			return
+		}
+	}
 }
 
 func send(conn net.Conn, p []byte) error {
@@ -117,7 +153,7 @@ func send(conn net.Conn, p []byte) error {
 }
 
 // Relay mounts on a directory what Serve serves at the other end of a connection, which
-// it takes over; in the place of what was cut there, as Replace. Only root can.
+// it takes over; in the place of what was cut there, as Replace.
 func Relay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	m, err := Replace(dir, o, func(dir string, o Options) (*Mount, error) { return startRelay(conn, dir, o) })
 	if err != nil {
@@ -133,25 +169,17 @@ func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	fail := func(err error) (*Mount, error) {
 		return nil, fmt.Errorf("mount %s: %w", dir, err)
 	}
-	if os.Getuid() != 0 {
-		return fail(fmt.Errorf("a file system that another server has open needs root here: %w", atoll.ErrDenied))
-	}
-	dev, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
+	dev, err := mountDevice(dir, o)
 	if err != nil {
-		return fail(fmt.Errorf("/dev/fuse: %v: %w", err, atoll.ErrUnsupported))
-	}
-	flags := o.Flags
-	if o.ReadOnly {
-		flags |= unix.MS_RDONLY
-	}
-	data := fmt.Sprintf("fd=%d,rootmode=40000,user_id=0,group_id=0,max_read=%d,default_permissions,allow_other", dev, farWrite)
-	if err := unix.Mount(o.Name, dir, kernelType, flags, data); err != nil {
-		return fail(errors.Join(err, unix.Close(dev)))
+		return fail(err)
 	}
 	m := &Mount{dir: dir, log: o.Log.With("mount", cmp.Or(o.meant, dir)), done: make(chan struct{}), lost: make(chan struct{})}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
-	r := relay{m: m, dev: dev, conn: conn}
+	r := relay{m: m, dev: dev, conn: conn, fence: o.fence}
 	r.locks.nodes = map[uint64]bool{}
+	if os.Getuid() != 0 {
+		r.sent.ids, m.hangUp = map[uint64]bool{}, func() { _ = conn.Close() } // answer tells
+	}
 	var users sync.WaitGroup // of the device
 	for range farReaders {
 		users.Go(r.ask)
@@ -195,11 +223,13 @@ func (m *Mount) Lost() <-chan struct{} { return m.lost }
 
 // relay carries messages between a kernel and a connection.
 type relay struct {
-	m    *Mount
-	dev  int
-	conn net.Conn
-	mu   sync.Mutex // held while a message is sent
-	once sync.Once
+	m     *Mount
+	dev   int
+	conn  net.Conn
+	fence *fence
+	mu    sync.Mutex // held while a message is sent
+	once  sync.Once
+	sent  unanswered
 
 	locks struct { // files that were locked from here
 		sync.Mutex
@@ -215,6 +245,8 @@ func (r *relay) ask() {
 		n, err := unix.Read(r.dev, buf)
 		switch {
 		case err == nil && r.here(buf[:n]):
+		case err == nil && !r.sent.add(buf[:n]):
+			r.reply(buf, unix.ENOTCONN, nil)
 		case err == nil:
 			r.mu.Lock()
 			err = send(r.conn, buf[:n])
@@ -254,6 +286,10 @@ const (
 // does not ask again when it hears ENOSYS. Of files that are opened and closed the owner
 // need not know, unless they were locked: then a close gives the locks back.
 func (r *relay) here(p []byte) bool {
+	if r.fence.stopsRequest(binary.NativeEndian.Uint32(p[4:]), binary.NativeEndian.Uint32(p[32:])) {
+		r.reply(p, unix.EIO, nil)
+		return true
+	}
 	node := binary.NativeEndian.Uint64(p[16:])
 	r.locks.Lock()
 	defer r.locks.Unlock()
@@ -288,13 +324,18 @@ func (r *relay) here(p []byte) bool {
 
 // reply answers a request.
 func (r *relay) reply(request []byte, errno unix.Errno, body []byte) {
+	if _, err := unix.Write(r.dev, replyTo(binary.NativeEndian.Uint64(request[8:]), errno, body)); err != nil {
+		r.m.log.Debug("request not answered", "err", err)
+	}
+}
+
+// replyTo returns the answer to the request of a number.
+func replyTo(id uint64, errno unix.Errno, body []byte) []byte {
 	out := make([]byte, 16, 32) // length, error, number of the request
 	binary.NativeEndian.PutUint32(out, uint32(len(out)+len(body)))
 	binary.NativeEndian.PutUint32(out[4:], uint32(-int32(errno)))
-	copy(out[8:], request[8:16])
-	if _, err := unix.Write(r.dev, append(out, body...)); err != nil {
-		r.m.log.Debug("request not answered", "err", err)
-	}
+	binary.NativeEndian.PutUint64(out[8:], id)
+	return append(out, body...)
 }
 
 // farNews is how much news of changes may wait for the kernel.
@@ -324,6 +365,7 @@ func (r *relay) answer() {
 		}
 		// The kernel refuses answers to requests that were interrupted, and news of what it
 		// does not know: neither matters.
+		r.sent.remove(binary.NativeEndian.Uint64(p[8:]))
 		_, err := unix.Write(r.dev, p)
 		if errors.Is(err, unix.ENODEV) {
 			return err
@@ -331,10 +373,11 @@ func (r *relay) answer() {
 		return nil
 	})
 	_ = r.conn.Close()
+	r.sent.fail(r.dev)
 	select {
 	case <-r.m.done:
 	default:
-		r.m.log.Warn("server of a mounted file system lost", "err", err)
+		r.m.log.Warn("connection to the server of a mounted file system lost", "err", err)
 		close(r.m.lost)
 	}
 }

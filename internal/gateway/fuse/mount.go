@@ -9,9 +9,7 @@ import (
 	"iter"
 	"log"
 	"log/slog"
-	"maps"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -34,10 +32,14 @@ type Options struct {
 	Root uint64
 	// ReadOnly is for versions and for who wants it so.
 	ReadOnly bool
-	// Flags are more of mount(2).
+	// Flags are more of mount(2), as ParseFlags returns them.
 	Flags uintptr
 	// AllowOther lets users other than the one who mounts in (always for root).
 	AllowOther bool
+	// Guest is who mounts with Relay and is served by Serve, if that is not an administrator.
+	Guest *Guest
+	// Uncovered is the error of an earlier Replace, whose fence the new mount needs; or nil.
+	Uncovered *UncoveredError
 	// Versions are shown in the directory .versions; nil: there is none.
 	Versions *Versions
 	// Timeout bounds each request of the kernel (2 minutes).
@@ -47,6 +49,7 @@ type Options struct {
 
 	far   bool   // the kernel is another machine's
 	meant string // the directory that Replace moves it to
+	fence *fence // of Replace
 }
 
 // Mount is a mounted file system.
@@ -60,6 +63,7 @@ type Mount struct {
 	wg     sync.WaitGroup
 	done   chan struct{}
 	lost   chan struct{} // of a far one: closed when its server is
+	hangUp func()        // of a far one that is not root's: it answers with errors from then on
 	ctx    context.Context
 	cancel context.CancelFunc
 }
@@ -79,7 +83,11 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 	m := &Mount{dir: dir, log: o.Log.With("mount", cmp.Or(o.meant, dir)), done: make(chan struct{})}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	r := m.attach(f, o)
-	server, err := gofuse.NewServer(r, dir, mountOptions(o, r.asks))
+	var answers gofuse.RawFileSystem = fenced{r, o.fence}
+	if o.Guest != nil { // its relay has the fence
+		answers = &guestFS{raw: r, owner: gofuse.Owner{Uid: o.Guest.UID, Gid: o.Guest.GID}}
+	}
+	server, err := gofuse.NewServer(answers, dir, mountOptions(o, r.asks))
 	if err != nil {
 		r.c.Close()
 		m.cancel()
@@ -120,8 +128,11 @@ func (m *Mount) attach(f *fs.FS, o Options) *raw {
 	mirror := newMirror(m.dir)
 	attached := make(chan struct{})
 	defer close(attached)
+	if o.Guest != nil {
+		r.maxLocks = maxGuestLocks
+	}
 	r.c = f.Attach(fs.ClientOptions{
-		Hold: true, KeepAtime: o.Flags&syscall.MS_NOATIME != 0, Lock: mirror.lock, Demoted: r.demoted,
+		Hold: true, KeepAtime: o.Flags&syscall.MS_NOATIME != 0, Lock: mirror.lock, Demoted: r.demoted, MaxLocks: r.maxLocks,
 		Notify: func(ch fs.Change) { <-attached; r.notify(ch) },
 	})
 	if r.asks = o.far || !r.c.Lease(r.recall); !r.asks {
@@ -256,37 +267,6 @@ func plain(path string) string {
 	return strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace(path)
 }
 
-// flags are what a mount can be told in mount(8)'s words.
-var flags = map[string]uintptr{
-	"nosuid": unix.MS_NOSUID, "nodev": unix.MS_NODEV, "noexec": unix.MS_NOEXEC, "nosymfollow": unix.MS_NOSYMFOLLOW,
-	"noatime": unix.MS_NOATIME, "nodiratime": unix.MS_NODIRATIME, "relatime": unix.MS_RELATIME, "sync": unix.MS_SYNCHRONOUS,
-}
-
-// ParseFlags turns words of mount(8), with commas between them, into flags of mount(2).
-func ParseFlags(words string) (all uintptr, err error) {
-	for word := range strings.SplitSeq(words, ",") {
-		if word != "" && flags[word] == 0 {
-			return 0, fmt.Errorf("option %q is not known; want %s: %w", word, strings.Join(slices.Sorted(maps.Keys(flags)), ", "), atoll.ErrInvalid)
-		}
-		all |= flags[word]
-	}
-	return all, nil
-}
-
-// Flags returns with what flags a file system of Atoll is mounted on a directory.
-func Flags(dir string) (flags uintptr, readOnly bool) {
-	at := find(dir)
-	if at == nil {
-		return 0, false
-	}
-	for word := range strings.SplitSeq(at.words, ",") {
-		flag, _ := ParseFlags(word)
-		flags |= flag
-		readOnly = readOnly || word == "ro"
-	}
-	return flags, readOnly
-}
-
 // Remount gives what is mounted on a directory other flags.
 func Remount(dir string, flags uintptr, readOnly bool) error {
 	if readOnly {
@@ -361,8 +341,8 @@ func (m *Mount) Unmount(force bool) error {
 		m.mirror.open(false)
 	}
 	var err error
-	if os.Getuid() == 0 {
-		err = unix.Unmount(m.dir, flags)
+	if os.Getuid() == 0 || m.server == nil {
+		err = unmount(m.dir, flags)
 	} else if err = m.server.Unmount(); err != nil {
 		err = unix.EBUSY
 	}
@@ -415,11 +395,20 @@ func (m *Mount) ended(most time.Duration) bool {
 const control = "/sys/fs/fuse/connections"
 
 // cut has the kernel end the connection.
-func (m *Mount) cut() error { return cut(m.dir, m.minor) }
+func (m *Mount) cut() error {
+	if m.hangUp != nil {
+		m.hangUp()
+		return nil
+	}
+	return cut(m.dir, m.minor)
+}
 
 // Cut ends the mount but leaves it in the tree: programs get errors there, until Clear or
-// Replace, which are for root.
+// Replace.
 func (m *Mount) Cut() error {
+	if m.hangUp != nil {
+		return m.cut()
+	}
 	select {
 	case <-m.done: // its number may be another's by now
 	default:
@@ -459,7 +448,7 @@ func Clear(dir string) error {
 		return fmt.Errorf("unmount %s: no file system of Atoll is mounted there: %w", dir, atoll.ErrNotExist)
 	}
 	err := cut(dir, at.minor)
-	if uerr := unix.Unmount(dir, unix.MNT_DETACH); uerr != nil {
+	if uerr := unmount(dir, unix.MNT_DETACH); uerr != nil {
 		return errors.Join(fmt.Errorf("unmount what a former server left on %s: %w", dir, uerr), err)
 	}
 	return nil
@@ -467,7 +456,7 @@ func Clear(dir string) error {
 
 // Leave ends a mount of another process, which notices, if nobody uses it.
 func Leave(dir string) error {
-	err := unix.Unmount(dir, 0)
+	err := unmount(dir, 0)
 	if errors.Is(err, unix.EBUSY) {
 		return fmt.Errorf("unmount %s: files are in use: %w", dir, atoll.ErrBusy)
 	} else if err != nil {
@@ -510,6 +499,8 @@ type raw struct {
 	asks    bool            // it has no lease: the kernel asks before it believes what it has
 	life    context.Context // of the mount
 	files   atomic.Uint64   // opened so far
+
+	maxLocks int // of the present and of each open version; 0 for no bound
 
 	past *past  // nil if there is no directory of versions
 	base uint64 // of node ids, for a version

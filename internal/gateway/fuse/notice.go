@@ -92,7 +92,7 @@ func (r *raw) recall() {
 	case <-mark.done:
 	case <-ctx.Done():
 		if r.life.Err() == nil {
-			n.log.Warn("change not taken by the kernel yet; the mount shows it later", "dur", recallMost)
+			n.log.Warn("cache invalidation not accepted by the kernel yet; the mount shows the change later", "dur", recallMost)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/medium/fs"
@@ -32,7 +33,7 @@ func split(ns int64) (uint64, uint32) {
 	return uint64(sec), uint32(rest)
 }
 
-func join(sec uint64, ns uint32) int64 { return int64(sec)*int64(time.Second) + int64(ns) }
+func join(sec uint64, ns uint32) int64 { return fs.Nanoseconds(int64(sec), int(ns)) }
 
 func fill(a *fs.Attr, out *gofuse.Attr) {
 	out.Ino, out.Size, out.Blocks = a.Ino, uint64(a.Size), uint64(a.Blocks)
@@ -130,6 +131,9 @@ func (r *raw) SetAttr(_ <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrO
 	}
 	if in.Valid&gofuse.FATTR_MTIME_NOW != 0 {
 		s.Mtime = now
+	}
+	if in.Valid&gofuse.FATTR_ATIME_NOW != 0 && in.Valid&gofuse.FATTR_MTIME_NOW != 0 {
+		s.Fields |= fs.Touch
 	}
 	a, err := r.c.SetAttr(r.ctx(), r.node(in.NodeId), s)
 	if err != nil {
@@ -251,6 +255,9 @@ func (r *raw) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newName st
 		return gofuse.EXDEV
 	}
 	r.notices.names.take(r.node(in.NodeId), oldName)
+	if in.Flags&unix.RENAME_WHITEOUT != 0 {
+		return status(r.c.RenameWhiteout(r.node(in.NodeId), oldName, r.node(in.Newdir), newName, in.Flags&^unix.RENAME_WHITEOUT, in.Uid, in.Gid))
+	}
 	return status(r.c.Rename(r.node(in.NodeId), oldName, r.node(in.Newdir), newName, in.Flags))
 }
 

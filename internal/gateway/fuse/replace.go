@@ -13,12 +13,41 @@ import (
 // beneath is MOVE_MOUNT_BENEATH of Linux 6.5.
 const beneath = 0x200
 
+// UncoveredError is an error of Replace that has removed the old mount and made no new one.
+// Pass it to the next try as Options.Uncovered.
+type UncoveredError struct {
+	err   error
+	fence *fence
+}
+
+// Error returns the cause and what follows from it.
+func (e *UncoveredError) Error() string {
+	return e.err.Error() + "; the directory underneath is visible"
+}
+
+// Unwrap returns the cause.
+func (e *UncoveredError) Unwrap() error { return e.err }
+
 // Replace has mount, such as New, mount on a directory in the place of what Cut or a
 // dead server has left there. The new mount is made elsewhere and put beneath the old one, so
 // programs never see the directory below; before Linux 6.5 they can for a moment.
 func Replace(dir string, o Options, mount func(dir string, o Options) (*Mount, error)) (*Mount, error) {
 	if find(dir) == nil {
+		if o.Uncovered != nil {
+			o.fence = o.Uncovered.fence
+		}
 		return mount(dir, o)
+	}
+	if os.Getuid() != 0 { // only root can move a mount
+		o.fence = newFence()
+		if err := o.fence.around(dir, func() error { return Clear(dir) }); err != nil {
+			return nil, err
+		}
+		m, err := mount(dir, o)
+		if err != nil {
+			err = &UncoveredError{err, o.fence}
+		}
+		return m, err
 	}
 	private, err := os.MkdirTemp("", "atoll-mount-")
 	aside := filepath.Join(private, "m")
@@ -32,13 +61,17 @@ func Replace(dir string, o Options, mount func(dir string, o Options) (*Mount, e
 		}
 		return mount(dir, o)
 	}
-	o.meant = dir
+	o.meant, o.fence = dir, newFence()
 	m, err := mount(aside, o)
 	if err != nil {
+		close(o.fence.ready)
 		return nil, err
 	}
-	if err := swap(aside, dir); err != nil {
+	if err := o.fence.around(dir, func() error { return swap(aside, dir) }); err != nil {
 		return nil, errors.Join(fmt.Errorf("mount %s again: %w", dir, err), m.Abort())
+	}
+	if stopped := o.fence.processes(); len(stopped) > 0 {
+		m.log.Warn("processes may have lost locks; their changes fail until they close their old files", "pids", stopped)
 	}
 	m.dir = dir
 	if m.mirror != nil {

@@ -132,6 +132,9 @@ func (r *raw) version(name string) (*raw, error) {
 // use begins a request in a version, and opens that if need be; past.mu is held.
 func (r *raw) use(s *slot) (*raw, error) {
 	p := r.past
+	if s.raw != nil && s.raw.f.Err() != nil {
+		p.close(func(o *slot) bool { return o == s })
+	}
 	if s.raw == nil {
 		p.close(func(*slot) bool { return len(p.open) >= openMost })
 		f, leave, err := p.Open(r.ctx(), s.number)
@@ -139,7 +142,7 @@ func (r *raw) use(s *slot) (*raw, error) {
 			return nil, err
 		}
 		s.leave, s.raw = leave, &raw{
-			RawFileSystem: r.RawFileSystem, server: r.server, f: f, c: f.Attach(fs.ClientOptions{}), root: r.root,
+			RawFileSystem: r.RawFileSystem, server: r.server, f: f, c: f.Attach(fs.ClientOptions{MaxLocks: r.maxLocks}), root: r.root,
 			valid: validity, base: s.no << slotShift, slot: s, asks: r.asks, notices: r.notices, life: r.life,
 		}
 	}
@@ -210,8 +213,11 @@ func (r *raw) lookupVersion(name string, out *gofuse.EntryOut) gofuse.Status {
 	}
 	defer v.done()
 	a, err := v.c.Walk(v.root, "")
-	if err != nil { // the directory that is mounted was not there yet
+	if err == fs.ErrStale { // the directory that is mounted was not there yet
 		return gofuse.ENOENT
+	}
+	if err != nil {
+		return status(err)
 	}
 	v.entry(&a, out)
 	out.EntryValid = 0

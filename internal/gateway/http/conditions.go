@@ -110,7 +110,7 @@ func (q *request) expects(p place) error {
 	}
 	switch {
 	case match != "" && (tag == "" || match != "*" && !strings.Contains(match, tag)):
-		return fmt.Errorf("is not what If-Match says: %w", atoll.ErrConflict)
+		return fmt.Errorf("does not match If-Match: %w", atoll.ErrConflict)
 	case none != "" && tag != "" && (none == "*" || strings.Contains(none, tag)):
 		return fmt.Errorf("is there already: %w", atoll.ErrConflict)
 	}

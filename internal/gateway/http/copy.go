@@ -54,7 +54,7 @@ func (q *request) copy() error {
 	} else if !from.attr.IsDir() {
 		return to.about(path, fs.ErrIsDir)
 	}
-	t := transfer{from: q, to: &to, within: stay.FS == q.f, buf: make([]byte, readAhead), made: map[uint64]uint64{}}
+	t := transfer{from: q, to: &to, within: stay.FS == q.f, buf: q.streamBuffer(readAhead), made: map[uint64]uint64{}}
 	err = t.one(&from.attr, p)
 	if err == nil {
 		err = to.c.Fsync(q.ctx, fs.Root)
@@ -78,7 +78,7 @@ func (q *request) outside(other, dir uint64) error {
 		}
 		dir = up.Ino
 	}
-	return fmt.Errorf("lies in what is copied: %w", atoll.ErrInvalid)
+	return fmt.Errorf("is inside the source of the copy: %w", atoll.ErrInvalid)
 }
 
 // transfer copies between two states of file systems.
@@ -89,7 +89,12 @@ type transfer struct {
 	made     map[uint64]uint64 // copies of files with several names
 }
 
-func (t *transfer) one(a *fs.Attr, p place) error {
+func (t *transfer) one(original *fs.Attr, p place) error {
+	permitted, err := t.permitted(*original, p)
+	if err != nil {
+		return err
+	}
+	a := &permitted
 	set := fs.Set{Fields: fs.SetMode | fs.SetMtime | fs.SetUID | fs.SetGID, Mode: a.Mode & 0o7777, Mtime: a.Mtime, UID: a.UID, GID: a.GID}
 	m := fs.Make{Mode: a.Mode, UID: a.UID, GID: a.GID, Rdev: a.Rdev}
 	if a.IsDir() {
@@ -103,7 +108,6 @@ func (t *transfer) one(a *fs.Attr, p place) error {
 		name = hidden()
 	}
 	made := t.made[a.Ino]
-	var err error
 	switch {
 	case made != 0:
 		_, err = t.to.c.Link(made, p.dir, name)
@@ -213,6 +217,9 @@ func (t *transfer) attributes(from, to uint64, set fs.Set) error {
 		return err
 	}
 	for _, name := range names {
+		if !t.from.admin() && !fs.IsUserXattr(name) {
+			continue
+		}
 		value, err := t.from.c.GetXattr(from, name)
 		if err == nil {
 			err = t.to.c.SetXattr(to, name, value, 0)

@@ -10,7 +10,8 @@
 //	MKCOL MOVE COPY DELETE as in WebDAV
 //
 // Who calls has rights by the medium, not by the file: the owner of a file system may
-// do everything in it. New files belong to whom their directory belongs to.
+// do everything in it. New files belong to whom their directory belongs to. Only
+// administrators make set-ID files and device nodes, or change owners.
 //
 // # What it refuses
 //

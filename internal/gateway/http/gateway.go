@@ -12,6 +12,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
@@ -47,24 +48,21 @@ type Backend interface {
 
 // Gateway is the handler.
 type Gateway struct {
-	b    Backend
-	log  *slog.Logger
-	read chan struct{} // one place for each buffer of PieceBytes
+	b      Backend
+	log    *slog.Logger
+	memory *budget.Share
 
 	turns turns
 }
 
 var _ nethttp.Handler = (*Gateway)(nil)
 
-// maxPieces is how many pieces are in memory for their checksums at once.
-const maxPieces = 16
-
 // idle is how long a client may take to send or take the next bytes.
 const idle = time.Minute
 
 // New returns the gateway. It holds nothing open between requests.
 func New(b Backend, log *slog.Logger) *Gateway {
-	return &Gateway{b: b, log: log, read: make(chan struct{}, maxPieces), turns: turns{taken: map[spot]chan struct{}{}}}
+	return &Gateway{b: b, log: log, memory: budget.NewShare(budget.HTTP, defaultMemory), turns: turns{taken: map[spot]chan struct{}{}}}
 }
 
 // request is one call.
@@ -77,6 +75,14 @@ type request struct {
 	path string
 	f    *fs.FS
 	c    *fs.Client
+
+	claim *budget.Claim // for its buffers
+}
+
+// medium returns the name of the request's file system, without a version.
+func (q *request) medium() string {
+	name, _, _ := strings.Cut(q.name, "@")
+	return name
 }
 
 // ServeHTTP implements http.Handler.
@@ -97,7 +103,9 @@ func (g *Gateway) serve(w nethttp.ResponseWriter, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	q := &request{Gateway: g, w: w, r: r, ctx: r.Context(), name: name, path: path}
+	claim := g.memory.Claim()
+	defer claim.Release()
+	q := &request{Gateway: g, w: w, r: r, ctx: r.Context(), name: name, path: path, claim: &claim}
 	do, write := q.method()
 	if do == nil {
 		w.Header().Set("Allow", "GET, HEAD, PUT, PATCH, DELETE, MKCOL, MOVE, COPY, OPTIONS")

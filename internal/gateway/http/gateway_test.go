@@ -81,7 +81,11 @@ func serveShelf(t *testing.T, b *shelf) (*api.Client, string) {
 		return f
 	}
 	b.now, b.old = open("now"), open("old")
-	s := httptest.NewServer(New(b, slog.New(slog.DiscardHandler)))
+	g := New(b, slog.New(slog.DiscardHandler))
+	s := httptest.NewServer(nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
+		user, _, isUser := r.BasicAuth() // root gives no name
+		g.ServeHTTP(w, r.WithContext(api.WithCaller(r.Context(), api.Caller{Name: user, Root: !isUser})))
+	}))
 	c, err := api.NewClient(s.URL, api.Credential{}, nil)
 	no(t, err)
 	t.Cleanup(func() {

@@ -13,7 +13,7 @@ func (q *request) bounded() (uint64, error) {
 	if user := q.r.URL.Query().Get("user"); user != "" {
 		uid, err := strconv.ParseUint(user, 10, 32)
 		if err != nil {
-			return 0, invalid("user (want a number, as id -u tells)", user)
+			return 0, invalid("user (want a number, as printed by id -u)", user)
 		}
 		return fs.OfUser(uint32(uid)), nil
 	}

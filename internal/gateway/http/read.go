@@ -76,11 +76,10 @@ func (q *request) piece(p place, off, n int64) error {
 	if want := q.r.Header.Get("If-Match"); want != "" && want != etag(&p.attr) {
 		return q.about(q.path, fmt.Errorf("was changed meanwhile: %w", atoll.ErrConflict))
 	}
-	buf, free, err := q.buffer(int(n))
+	buf, err := q.buffer(int(n))
 	if err != nil {
 		return err
 	}
-	defer free()
 	got, err := q.c.Read(q.ctx, p.attr.Ino, buf, off)
 	if err == nil && got < len(buf) {
 		err = fmt.Errorf("became shorter meanwhile: %w", atoll.ErrConflict)
@@ -99,18 +98,7 @@ func (q *request) piece(p place, off, n int64) error {
 		return err
 	}
 	q.w.WriteHeader(nethttp.StatusPartialContent)
-	_, err = q.w.Write(buf)
-	return begun(err)
-}
-
-// buffer waits for a place for one piece.
-func (q *request) buffer(n int) (buf []byte, free func(), err error) {
-	select {
-	case q.read <- struct{}{}:
-		return make([]byte, n), func() { <-q.read }, nil
-	case <-q.ctx.Done():
-		return nil, nil, fmt.Errorf("%s: %w", q.path, atoll.ErrTimeout)
-	}
+	return begun(q.sendBuffer(buf))
 }
 
 // reader is a file for ServeContent. It reads ahead.
@@ -135,7 +123,7 @@ func (f *reader) Read(p []byte) (int, error) {
 			return 0, io.EOF
 		}
 		if f.room == nil {
-			f.room = make([]byte, min(f.size, readAhead))
+			f.room = f.q.streamBuffer(min(f.size, readAhead))
 		}
 		n, err := f.q.c.Read(f.q.ctx, f.ino, f.room[:min(int64(len(f.room)), f.size-f.off)], f.off)
 		if err == nil && n == 0 {
@@ -303,18 +291,17 @@ func (q *request) sums() error {
 	if err != nil {
 		return err
 	}
-	buf, free, err := q.buffer(files.PieceBytes)
-	if err != nil {
-		return err
-	}
-	defer free()
+	buf := q.streamBuffer(readAhead) // its size divides that of a piece
 	list := []uint32{}
-	for off := int64(0); off < p.attr.Size; off += files.PieceBytes {
+	for off := int64(0); off < p.attr.Size; off += int64(len(buf)) {
 		n, err := q.c.Read(q.ctx, p.attr.Ino, buf, off)
 		if err != nil {
 			return q.about(q.path, err)
 		}
-		list = append(list, files.Sum(buf[:n]))
+		if off%files.PieceBytes == 0 {
+			list = append(list, 0)
+		}
+		list[len(list)-1] = files.Extend(list[len(list)-1], buf[:n])
 	}
 	return q.answer(list)
 }

@@ -47,7 +47,7 @@ func (q *request) wanted() (a attrs, err error) {
 		if err != nil {
 			return a, invalid("time", s)
 		}
-		a.set.Mtime = t.UnixNano()
+		a.set.Mtime = fs.Nanoseconds(t.Unix(), t.Nanosecond())
 		a.set.Fields |= fs.SetMtime
 	}
 	if s := h.Get(files.HeaderOwner); s != "" {
@@ -63,12 +63,19 @@ func (q *request) wanted() (a attrs, err error) {
 	return a, nil
 }
 
-// apply gives an inode the attributes.
+// apply gives an inode the attributes, if the caller may.
 func (q *request) apply(ino uint64, a attrs) error {
 	if a.set.Fields == 0 {
 		return nil
 	}
-	_, err := q.c.SetAttr(q.ctx, ino, a.set)
+	in, err := q.c.Attr(ino)
+	if err == nil {
+		err = q.permit(a, in)
+	}
+	if err != nil {
+		return err
+	}
+	_, err = q.c.SetAttr(q.ctx, ino, a.set)
 	return err
 }
 
@@ -183,6 +190,9 @@ func (q *request) putLink(p *place, a attrs) error {
 	}
 	m.Target = string(to)
 	a.set.Fields &^= fs.SetMode
+	if err := q.permitNew(a, m); err != nil {
+		return err
+	}
 	return q.change(p, func() error {
 		name := hidden()
 		in, err := q.c.Make(p.dir, name, m)
@@ -201,12 +211,15 @@ func (q *request) putFile(p *place, a attrs) error {
 	if p.got {
 		mode = p.attr.Mode & 0o777
 	}
-	m, err := q.make(p.dir, mode, a)
+	m, err := q.make(p.dir, syscall.S_IFREG|mode, a)
 	if err != nil {
 		return err
 	}
 	if p.got {
 		m.UID, m.GID = p.attr.UID, p.attr.GID
+	}
+	if err := q.permitNew(a, m); err != nil {
+		return err
 	}
 	in, err := q.c.Temp(p.dir, m)
 	if err != nil {
@@ -272,7 +285,7 @@ func (q *request) receive(ino uint64, off, n int64) error {
 	if q.r.ContentLength >= 0 {
 		size = min(size, q.r.ContentLength+1) // to see its end, too
 	}
-	buf := make([]byte, size)
+	buf := q.streamBuffer(size)
 	var sum uint32
 	got := int64(0)
 	for more := true; more; {
@@ -282,7 +295,7 @@ func (q *request) receive(ino uint64, off, n int64) error {
 		}
 		if k > 0 {
 			sum = files.Extend(sum, buf[:k])
-			if err := q.c.Write(q.ctx, ino, buf[:k], off+got, false); err != nil {
+			if err := q.c.Write(q.ctx, ino, buf[:k], off+got, !q.admin()); err != nil {
 				return err
 			}
 			got += int64(k)
@@ -291,9 +304,9 @@ func (q *request) receive(ino uint64, off, n int64) error {
 	want, ok := files.ParseDigest(cmp.Or(q.r.Header.Get("Content-Digest"), q.r.Trailer.Get("Content-Digest")))
 	switch {
 	case q.r.ContentLength >= 0 && got != q.r.ContentLength, n >= 0 && got != n:
-		return fmt.Errorf("%d bytes came and not as many as were announced: %w", got, atoll.ErrInvalid)
+		return fmt.Errorf("received %d bytes, not the announced length: %w", got, atoll.ErrInvalid)
 	case ok && want != sum:
-		return fmt.Errorf("the bytes that came do not have the checksum that was sent: %w", atoll.ErrCorrupt)
+		return fmt.Errorf("the received data does not match its checksum: %w", atoll.ErrCorrupt)
 	}
 	return nil
 }
@@ -358,7 +371,10 @@ func (q *request) patch() error {
 // writePart writes the body into a file, which it makes if there is none.
 func (q *request) writePart(p *place, a attrs, off, n int64) error {
 	if !p.got {
-		m, err := q.make(p.dir, 0o600, a)
+		m, err := q.make(p.dir, syscall.S_IFREG|0o600, a)
+		if err == nil {
+			err = q.permitNew(a, m)
+		}
 		if err == nil {
 			p.attr, err = q.c.Make(p.dir, p.name, m)
 		}
@@ -366,6 +382,11 @@ func (q *request) writePart(p *place, a attrs, off, n int64) error {
 			err = q.again(p)
 		}
 		if err != nil {
+			return err
+		}
+	}
+	if !q.admin() {
+		if err := fs.DropPrivileges(q.ctx, q.c, p.attr.Ino); err != nil {
 			return err
 		}
 	}
@@ -397,6 +418,9 @@ func (q *request) makeDir() error {
 		return err
 	}
 	m, err := q.make(p.dir, syscall.S_IFDIR|0o755, a)
+	if err == nil {
+		err = q.permitNew(a, m)
+	}
 	if err == nil {
 		p.attr, err = q.c.Make(p.dir, p.name, m)
 	}

@@ -71,7 +71,7 @@ func (c calls) SetUserInfo(ctx context.Context, sid string, m map[string]any) er
 		return err
 	}
 	if _, ok := m["password"]; ok {
-		return fail(mimei.ErrArg, `passwords are no information for others; "atoll user passwd" changes them`)
+		return fail(mimei.ErrArg, `passwords cannot be read or set here; "atoll user passwd" changes them`)
 	}
 	return c.s.note(ctx, func(tx *db.Tx) error {
 		have, err := readMap[any](tx, keyInfo, []byte(x.uid))
@@ -122,7 +122,7 @@ func (c calls) GrantService(ctx context.Context, sid, uid, service string, terms
 		return fail(mimei.ErrRight, "only administrators grant services")
 	}
 	if uid != "" && !isDigest(uid) {
-		return fail(mimei.ErrArg, "user %q is no uid", shorten(uid))
+		return fail(mimei.ErrArg, "user %q is not a uid", shorten(uid))
 	}
 	known := map[string][]string{serviceMedia: {termCreate, termMedia, termBytes}, serviceSync: {termAllow}}[service]
 	if known == nil {

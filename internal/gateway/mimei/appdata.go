@@ -33,7 +33,7 @@ func (s *Service) appRecord(ctx context.Context, x *session, aid, tp, owner, mar
 		if app, err := s.record(ctx, aid); err == nil {
 			natural, r.Owner = app.Author, app.Owner
 		} else if owner == "" {
-			return nil, fail(mimei.ErrArg, "application %q is no medium, so name the owner of its data", shorten(aid))
+			return nil, fail(mimei.ErrArg, "application %q is not a medium, so name the owner of its data", shorten(aid))
 		}
 	case appDataNode:
 		uid, err := s.uid(ctx, rootUser)

@@ -10,7 +10,8 @@ import (
 
 // Backend is the cluster, as far as this gateway needs it. Media have names, and
 // versions numbers that are never used twice. Errors are of the kinds of package
-// atoll. Methods may be called concurrently.
+// atoll. Methods may be called concurrently. Those that open or change something are
+// authorized for PrincipalOf their context.
 type Backend interface {
 	// Login checks a password; ErrDenied.
 	Login(ctx context.Context, name, password string) (User, error)
@@ -33,6 +34,10 @@ type Backend interface {
 	// Visit opens a medium, or with number a version of it to read. It fails with
 	// *Elsewhere when another server has the medium open.
 	Visit(ctx context.Context, kind Kind, name string, number uint64) (*Visit, error)
+	// Lock, with on, stores what was acknowledged, ends every use of a medium's present
+	// state, and from then on admits only Visit, also after a crash. Without on it admits
+	// the other gateways again. It fails with *Elsewhere as Visit does.
+	Lock(ctx context.Context, kind Kind, name string, on bool) error
 
 	// State tells which versions a medium has.
 	State(ctx context.Context, name string) (State, error)

@@ -45,6 +45,9 @@ func (s *Service) Call(ctx context.Context, name string, args []any) (any, error
 	if !ok {
 		return nil, fail(mimei.ErrUnsupported, "there is no call %q", name)
 	}
+	if err := chargeOf(ctx).grow(ctx, valueBytes*countValues(args)); err != nil {
+		return nil, err
+	}
 	in, err := f.arguments(ctx, args)
 	if err != nil {
 		return nil, err
@@ -55,11 +58,11 @@ func (s *Service) Call(ctx context.Context, name string, args []any) (any, error
 	defer s.calls.Done()
 	limit := callTimeout
 	if slow[f.name] {
-		limit = slowTimeout
+		limit, ctx = slowTimeout, withCharge(ctx, nil) // these read one piece at a time, and keep none
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	in[0] = reflect.ValueOf(ctx)
+	in[0] = reflect.ValueOf(context.WithValue(ctx, argsKey{}, args))
 	out := f.method.Call(in)
 	if err, _ := out[len(out)-1].Interface().(error); err != nil {
 		if there := (*elsewhere)(nil); errors.As(err, &there) {

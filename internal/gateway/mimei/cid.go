@@ -195,7 +195,7 @@ func (c calls) MFSetCid(ctx context.Context, sid, mid, cid string) (string, erro
 		return "", err
 	}
 	if r.Type != mimei.File {
-		return "", fail(mimei.ErrType, "medium %s is no file; FSCopy copies into file systems", r.Mid)
+		return "", fail(mimei.ErrType, "medium %s is not a file; FSCopy copies into file systems", r.Mid)
 	}
 	id, err := c.s.macidFor(ctx, cid)
 	if err != nil {

@@ -30,7 +30,7 @@ func (c calls) Hset(ctx context.Context, dbsid, key, field string, value any) (n
 // Hget returns the value of a field; nil if there is none.
 func (c calls) Hget(ctx context.Context, dbsid, key, field string) (any, error) {
 	var v db.Value
-	err := c.s.read(ctx, dbsid, func(d data) (err error) { v, err = d.HGet([]byte(key), []byte(field)); return err })
+	err := c.s.read(ctx, dbsid, func(d data) (err error) { v, err = d.reply.value(d.HGet([]byte(key), []byte(field))); return err })
 	if err != nil {
 		return nil, err
 	}
@@ -76,10 +76,16 @@ func (c calls) Hdel(ctx context.Context, dbsid, key string, field ...string) (in
 // count does something for each name, all or nothing, and counts where it had an
 // effect.
 func (c calls) count(ctx context.Context, dbsid string, names []string, do func(data, []byte) (bool, error)) (n int64, err error) {
+	return countIn(ctx, c.s.write, dbsid, names, do)
+}
+
+// countIn is count with Service.write or Service.grow as run.
+func countIn(ctx context.Context, run func(context.Context, string, func(data) error) error, dbsid string, names []string,
+	do func(data, []byte) (bool, error)) (n int64, err error) {
 	if err := keyOf(names...); err != nil {
 		return 0, err
 	}
-	err = c.s.write(ctx, dbsid, func(d data) error {
+	err = run(ctx, dbsid, func(d data) error {
 		n = 0
 		for _, name := range names {
 			did, err := do(d, []byte(name))
@@ -136,7 +142,7 @@ func (c calls) Hkeys(ctx context.Context, dbsid, key string) ([]string, error) {
 // names returns names of fields or members.
 func (c calls) names(ctx context.Context, dbsid string, kind db.Kind, key string, s scan) ([]string, error) {
 	out := []string{}
-	err := c.each(ctx, dbsid, kind, key, s, func(name []byte, _ db.Value) { out = append(out, string(name)) })
+	err := c.each(ctx, dbsid, kind, key, s, func() { out = []string{} }, func(name []byte, _ db.Value) { out = append(out, string(name)) })
 	return out, err
 }
 
@@ -161,7 +167,7 @@ func (c calls) Hrevscan(ctx context.Context, dbsid, key, beginfield, match strin
 func (c calls) pairs(ctx context.Context, dbsid, key string, s scan) ([]mimei.FVPair, error) {
 	var fields []string
 	var values []db.Value
-	err := c.each(ctx, dbsid, db.Hash, key, s, func(name []byte, v db.Value) {
+	err := c.each(ctx, dbsid, db.Hash, key, s, func() { fields, values = nil, nil }, func(name []byte, v db.Value) {
 		fields, values = append(fields, string(name)), append(values, v)
 	})
 	if err != nil {

@@ -53,12 +53,11 @@ func (c calls) Rpop(ctx context.Context, mmsid, key string) (any, error) {
 func (c calls) Lrange(ctx context.Context, mmsid, key string, start, stop int64) ([]any, error) {
 	var list []db.Value
 	err := c.s.read(ctx, mmsid, func(d data) error {
-		list = nil
-		var size reply
+		list, d.reply.drop = nil, func() { list = nil }
 		var tooMuch error
 		err := d.Range([]byte(key), start, stop, func(v db.Value) bool {
 			list = append(list, v)
-			tooMuch = size.add(len(v))
+			tooMuch = d.reply.add(len(v))
 			return tooMuch == nil
 		})
 		if err != nil {
@@ -75,7 +74,7 @@ func (c calls) Lrange(ctx context.Context, mmsid, key string, start, stop int64)
 // Lindex returns an element; nil if there is none.
 func (c calls) Lindex(ctx context.Context, mmsid, key string, index int64) (any, error) {
 	var v db.Value
-	err := c.s.read(ctx, mmsid, func(d data) (err error) { v, err = d.Index([]byte(key), index); return err })
+	err := c.s.read(ctx, mmsid, func(d data) (err error) { v, err = d.reply.value(d.Index([]byte(key), index)); return err })
 	if err != nil {
 		return nil, err
 	}

@@ -119,15 +119,14 @@ func (c calls) scanKeys(ctx context.Context, id, begin, match string, count int,
 	}
 	var out []string
 	err = c.s.read(ctx, id, func(d data) (err error) {
-		out = []string{}
-		var size reply
+		out, d.reply.drop = []string{}, func() { out = nil }
 		s := s
 		low, high := s.bounds()
 		d.Names(kind, low, high, back, func(name []byte, _ db.Kind) bool {
 			wanted, more := s.take(name)
 			if wanted {
 				out = append(out, string(name))
-				err = size.add(len(name))
+				err = d.reply.add(len(name))
 			}
 			return more && err == nil
 		})
@@ -136,10 +135,11 @@ func (c calls) scanKeys(ctx context.Context, id, begin, match string, count int,
 	return out, err
 }
 
-// each walks over a hash, set or sorted set.
-func (c calls) each(ctx context.Context, id string, kind db.Kind, key string, s scan, fn func(name []byte, v db.Value)) error {
+// each walks over a hash, set or sorted set. It calls reset first, also when it starts over.
+func (c calls) each(ctx context.Context, id string, kind db.Kind, key string, s scan, reset func(), fn func(name []byte, v db.Value)) error {
 	return c.s.read(ctx, id, func(d data) error {
-		var size reply
+		reset()
+		d.reply.drop = reset
 		var tooMuch error
 		s := s
 		low, high := s.bounds()
@@ -147,7 +147,7 @@ func (c calls) each(ctx context.Context, id string, kind db.Kind, key string, s 
 			wanted, more := s.take(name)
 			if wanted {
 				fn(name, v)
-				tooMuch = size.add(len(name) + len(v))
+				tooMuch = d.reply.add(len(name) + len(v))
 			}
 			return more && tooMuch == nil
 		})

@@ -17,12 +17,7 @@ func (c calls) Sadd(ctx context.Context, mmsid, key string, args ...string) (int
 	if err := keyOf(key); err != nil {
 		return 0, err
 	}
-	return c.count(ctx, mmsid, args, func(d data, m []byte) (bool, error) {
-		if err := d.room(); err != nil {
-			return false, err
-		}
-		return d.SAdd([]byte(key), m)
-	})
+	return countIn(ctx, c.s.grow, mmsid, args, func(d data, m []byte) (bool, error) { return d.SAdd([]byte(key), m) })
 }
 
 // Srem removes members and returns how many there were.
@@ -92,7 +87,6 @@ func union(bool, int) bool { return true }
 // combine makes one set of several.
 func (d data) combine(keys []string, how choice) ([]string, error) {
 	out := []string{}
-	var size reply
 	inFirst, others := map[string]bool{}, map[string]int{}
 	for i, key := range keys {
 		members, err := d.Members(db.Set, []byte(key))
@@ -100,7 +94,7 @@ func (d data) combine(keys []string, how choice) ([]string, error) {
 			return nil, err
 		}
 		for _, m := range members {
-			if err := size.add(len(m)); err != nil {
+			if err := d.reply.add(len(m)); err != nil {
 				return nil, err
 			}
 			if i == 0 {

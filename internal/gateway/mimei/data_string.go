@@ -29,7 +29,7 @@ func keyOf(names ...string) error {
 // valueOf makes a value for the database.
 func valueOf(x any) (db.Value, error) {
 	if x == nil {
-		return nil, fail(mimei.ErrArg, "nil is no value; delete the key or field instead")
+		return nil, fail(mimei.ErrArg, "nil is not a value; delete the key or field instead")
 	}
 	v, err := db.ValueOf(x)
 	if err == nil && len(v) > maxValue {
@@ -53,16 +53,6 @@ func valuesOf(list []any) ([]db.Value, error) {
 	return out, nil
 }
 
-// reply adds up what a call returns, and refuses too much.
-type reply int
-
-func (r *reply) add(n int) error {
-	if *r += reply(n + 16); *r > maxReply {
-		return fail(mimei.ErrTooLarge, "more than %d MiB in one answer; read it in pieces", maxReply>>20)
-	}
-	return nil
-}
-
 // Set makes a key a string with a value, whatever it was; its time to live ends.
 func (c calls) Set(ctx context.Context, dbsid, key string, value any) error {
 	v, err := valueOf(value)
@@ -78,7 +68,7 @@ func (c calls) Set(ctx context.Context, dbsid, key string, value any) error {
 // Get returns the value of a string; nil if there is none.
 func (c calls) Get(ctx context.Context, dbsid, key string) (any, error) {
 	var v db.Value
-	err := c.s.read(ctx, dbsid, func(d data) (err error) { v, err = d.Get([]byte(key)); return err })
+	err := c.s.read(ctx, dbsid, func(d data) (err error) { v, err = d.reply.value(d.Get([]byte(key))); return err })
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +85,7 @@ func (c calls) Mset(ctx context.Context, dbsid string, pairs ...any) error {
 	for i := range keys {
 		k, ok := pairs[2*i].(string)
 		if !ok {
-			return fail(mimei.ErrArg, "key number %d is no string", i+1)
+			return fail(mimei.ErrArg, "key number %d is not a string", i+1)
 		}
 		keys[i], values[i] = k, pairs[2*i+1]
 	}
@@ -123,10 +113,10 @@ func (c calls) Mget(ctx context.Context, dbsid string, keys ...string) ([]any, e
 func (c calls) values(ctx context.Context, dbsid string, names []string, get func(data, []byte) (db.Value, error)) ([]any, error) {
 	list := make([]db.Value, len(names))
 	err := c.s.read(ctx, dbsid, func(d data) (err error) {
-		var size reply
+		d.reply.drop = func() { clear(list) }
 		for i, name := range names {
 			if list[i], err = get(d, []byte(name)); err == nil {
-				err = size.add(len(list[i]))
+				err = d.reply.add(len(list[i]))
 			}
 			if err != nil {
 				return err

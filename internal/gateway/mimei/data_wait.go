@@ -138,10 +138,10 @@ func (c calls) TxStatus(ctx context.Context, dbsid, id string) (committed bool, 
 	}
 	full := h.number == 0 && d.Full()
 	ask := func(tx *db.Tx) error {
-		if committed = tx.Noted([]byte(id)); committed {
+		if committed = tx.Noted([]byte(id)); committed || !full {
 			return nil
 		}
-		return data{full: full}.room()
+		return fail(mimei.ErrQuota, "the database is out of space: delete something, or have its quota raised")
 	}
 	if h.number != 0 {
 		err = d.View(ctx, ask)

@@ -45,7 +45,7 @@ func (d data) integer(s db.Score) (int64, error) {
 	}
 	f := s.Float()
 	if f != math.Trunc(f) || math.Abs(f) > maxExact {
-		return 0, fail(mimei.ErrRange, "score %v is no integer that this call can return", f)
+		return 0, fail(mimei.ErrRange, "score %v is not an integer that this call can return", f)
 	}
 	return int64(f), nil
 }
@@ -179,13 +179,12 @@ func (c calls) ZincrBy(ctx context.Context, mmsid, key string, delta int64, memb
 func (c calls) ranked(ctx context.Context, id string, walk func(data, func([]byte, db.Score) bool) error) ([]mimei.ScorePair, error) {
 	var out []mimei.ScorePair
 	err := c.s.read(ctx, id, func(d data) error {
-		out = []mimei.ScorePair{}
-		var size reply
+		out, d.reply.drop = []mimei.ScorePair{}, func() { out = nil }
 		var bad error
 		err := walk(d, func(m []byte, s db.Score) bool {
 			p := mimei.ScorePair{Member: string(m)}
 			if p.Score, bad = d.integer(s); bad == nil {
-				bad = size.add(len(m))
+				bad = d.reply.add(len(m))
 			}
 			out = append(out, p)
 			return bad == nil

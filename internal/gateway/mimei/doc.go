@@ -39,4 +39,6 @@
 //	G3  A version's number is never used twice.
 //	G4  Sessions and handles live in the server's memory and end with it; nothing
 //	    acknowledged depends on them.
+//	G5  An import replaces or discards cur only while it has locked out all other
+//	    writers, and after it has found that cur equals a version (importlock.go).
 package mimei

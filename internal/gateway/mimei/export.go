@@ -57,7 +57,7 @@ func (c calls) MMExport(ctx context.Context, sid, mid, ver string, base ...strin
 		return "", err
 	}
 	if v.Props[propVer] == "" {
-		return "", fail(mimei.ErrArg, "version %s was made by another door; MMBackup makes one that can travel", label(*v))
+		return "", fail(mimei.ErrArg, "version %s was created through another gateway; MMBackup creates one that can be exported", label(*v))
 	}
 	var from *Version
 	if len(base) > 0 && base[0] != "" {
@@ -91,7 +91,7 @@ func (r *record) identity() (mid, mark string) {
 }
 
 func (e *exporter) export(ctx context.Context, r *record, v, from *Version) error {
-	to, err := e.s.visit(ctx, r.kind(), r.name(), v.Number)
+	to, err := e.s.visitRecord(ctx, r, v.Number)
 	if err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (e *exporter) export(ctx context.Context, r *record, v, from *Version) erro
 	var was *Visit
 	if from != nil {
 		head.Base, head.BaseID = label(*from), from.Props[propID]
-		if was, err = e.s.visit(ctx, r.kind(), r.name(), from.Number); err != nil {
+		if was, err = e.s.visitRecord(ctx, r, from.Number); err != nil {
 			return err
 		}
 		defer was.Leave()

@@ -44,25 +44,38 @@ const (
 )
 
 // visit opens a medium wherever it is.
-func (s *Service) visit(ctx context.Context, kind Kind, name string, number uint64) (*Visit, error) {
+func (s *Service) visit(ctx context.Context, kind Kind, name string, number uint64) (v *Visit, err error) {
+	err = atPrimary(ctx, func() (err error) {
+		v, err = s.backend.Visit(ctx, kind, name, number)
+		return err
+	}, func(there *Elsewhere) (err error) {
+		v, err = there.visit(ctx, kind, name)
+		return err
+	})
+	return v, err
+}
+
+// atPrimary calls local, and remote if that fails with *Elsewhere. It retries both while the
+// medium's primary changes.
+func atPrimary(ctx context.Context, local func() error, remote func(*Elsewhere) error) error {
 	last := time.Now().Add(farSearch)
 	for {
-		v, err := s.backend.Visit(ctx, kind, name, number)
+		err := local()
 		var there *Elsewhere
 		if !errors.As(err, &there) {
-			return v, err
+			return err
 		}
-		v, err = there.visit(ctx, kind, name)
+		err = remote(there)
 		if err == nil || !errors.Is(err, atoll.ErrFenced) && !errors.Is(err, atoll.ErrUnreachable) && !errors.Is(err, atoll.ErrClosed) {
-			return v, err
+			return err
 		}
 		if time.Now().After(last) {
-			return nil, fmt.Errorf("find the server that has the medium open: %v: %w", err, atoll.ErrUnavailable)
+			return fmt.Errorf("find the server that has the medium open: %v: %w", err, atoll.ErrUnavailable)
 		}
 		select {
 		case <-time.After(farPause): // it may be moving
 		case <-ctx.Done():
-			return nil, fmt.Errorf("find the server that has the medium open: %v: %w", err, atoll.ErrTimeout)
+			return fmt.Errorf("find the server that has the medium open: %v: %w", err, atoll.ErrTimeout)
 		}
 	}
 }
@@ -103,6 +116,8 @@ type response struct {
 const (
 	opVisit  = "visit"
 	opCancel = "cancel"
+	// opLock comes instead of opVisit, and is the only question of its connection.
+	opLock = "lock"
 
 	// Of file systems: what has changed.
 	opNews = "news"
@@ -187,20 +202,8 @@ var _ Files = (*far)(nil)
 
 // visit visits a medium at the server that has it open.
 func (e *Elsewhere) visit(ctx context.Context, kind Kind, name string) (*Visit, error) {
-	nc, err := e.Connect(ctx)
+	f, leave, err := e.open(ctx, question{Op: opVisit, Name: name, NewName: string(kind)})
 	if err != nil {
-		return nil, err
-	}
-	f := &far{nc: nc, enc: gob.NewEncoder(nc), ended: make(chan struct{})}
-	f.mu.waits = map[uint64]chan *response{}
-	var wg sync.WaitGroup
-	wg.Go(f.read)
-	leave := func() {
-		_ = nc.Close()
-		wg.Wait()
-	}
-	if _, err := f.ask(ctx, question{Op: opVisit, Name: name, NewName: string(kind)}); err != nil {
-		leave()
 		return nil, err
 	}
 	v := &Visit{far: f, Ended: f.ended, Leave: leave}
@@ -208,6 +211,27 @@ func (e *Elsewhere) visit(ctx context.Context, kind Kind, name string) (*Visit, 
 		v.Files = f
 	}
 	return v, nil
+}
+
+// open connects and asks the first question. On success the caller must call leave.
+func (e *Elsewhere) open(ctx context.Context, first question) (f *far, leave func(), err error) {
+	nc, err := e.Connect(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	f = &far{nc: nc, enc: gob.NewEncoder(nc), ended: make(chan struct{})}
+	f.mu.waits = map[uint64]chan *response{}
+	var wg sync.WaitGroup
+	wg.Go(f.read)
+	leave = func() {
+		_ = nc.Close()
+		wg.Wait()
+	}
+	if _, err := f.ask(ctx, first); err != nil {
+		leave()
+		return nil, nil, err
+	}
+	return f, leave, nil
 }
 
 // read hands answers to those who wait for them.

@@ -7,7 +7,6 @@ import (
 	"mime"
 	"net/http"
 	"path"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -75,7 +74,7 @@ func (f *file) open(v *Visit) (tree, uint64, error) {
 		return t, f.ino, err
 	}
 	if f.path == "" {
-		return t, 0, fail(mimei.ErrSession, "the temporary file is lost: its server had to open its medium anew")
+		return t, 0, fail(mimei.ErrSession, "the temporary file is lost: its server had to reopen its medium")
 	}
 	ino, err := t.holdAt(f.path)
 	if err == nil {
@@ -146,6 +145,9 @@ func (s *Service) file(ctx context.Context, id string, write bool) (*handle, tre
 		return nil, tree{}, 0, err
 	}
 	v, err := h.seat.take(ctx)
+	if err == nil && write {
+		err = s.refuseImporting(h.mid)
+	}
 	if err != nil {
 		return nil, tree{}, 0, err
 	}
@@ -156,6 +158,9 @@ func (s *Service) file(ctx context.Context, id string, write bool) (*handle, tre
 // writable is file for a call that changes the contents, and ends with h.file.still.RUnlock.
 func (s *Service) writable(ctx context.Context, id string) (*handle, tree, uint64, error) {
 	h, t, ino, err := s.file(ctx, id, true)
+	if err == nil && h.file.path != "" {
+		err = files.DropPrivileges(ctx, t, ino)
+	}
 	if err == nil && !h.file.still.TryRLock() {
 		err = fail(mimei.ErrReadOnly, "the file is becoming a Mac file, and those do not change")
 	}
@@ -254,10 +259,14 @@ func (s *Service) locate(ctx context.Context, sid, mmfsid string, want uint64) (
 	}
 	if h != nil && h.seat != nil {
 		p.v, err = h.seat.take(ctx)
-	} else if p.v, err = s.visit(ctx, KindFS, p.r.name(), p.number); err == nil {
+	} else if p.v, err = s.visitRecord(ctx, p.r, p.number); err == nil {
 		p.leave = p.v.Leave
 	}
+	if err == nil && want&mimei.RightWrite != 0 {
+		err = s.refuseImporting(p.r.Mid)
+	}
 	if err != nil {
+		p.leave()
 		return nil, err
 	}
 	p.tree = tree{p.v.Files}
@@ -303,7 +312,7 @@ func (c calls) MFOpenByPath(ctx context.Context, sid, mmfsid, path string, flag 
 func (s *Service) keepFile(ctx context.Context, h *handle, r *record) (string, error) {
 	if h.seat == nil {
 		h.seat = newSeat(func(ctx context.Context) (*Visit, error) {
-			return s.visit(ctx, KindFS, r.name(), h.number)
+			return s.visitRecord(ctx, r, h.number)
 		})
 	}
 	v, err := h.seat.take(ctx)
@@ -346,6 +355,9 @@ func (p *spot) prepare(ctx context.Context, path string, flag int) error {
 	case a.IsDir() && flag != 0:
 		return files.ErrIsDir
 	case flag&flagTrunc != 0:
+		if err := files.DropPrivileges(ctx, p, a.Ino); err != nil {
+			return err
+		}
 		if _, err = p.SetAttr(ctx, a.Ino, files.Set{Fields: files.SetSize}); err == nil {
 			err = p.Fsync(ctx, a.Ino)
 		}
@@ -395,7 +407,7 @@ func (c calls) MFSetData(ctx context.Context, fsid string, data []byte, start in
 		return 0, err
 	}
 	written := h.file.writing(data, pos)
-	err = t.Write(ctx, ino, data, pos, false)
+	err = t.Write(ctx, ino, data, pos, true)
 	written(err == nil)
 	if err != nil {
 		return 0, err
@@ -460,9 +472,12 @@ func (r *reader) part(start, count int64) ([]byte, error) {
 		count = left
 	}
 	if count > maxData {
-		return nil, fail(mimei.ErrTooLarge, "%d bytes at once; read %d MiB at most, in pieces", count, maxData>>20)
+		return nil, fail(mimei.ErrTooLarge, "%d bytes in one read; read at most %d MiB at a time", count, maxData>>20)
 	}
-	p := resultBytes(r.ctx, count)
+	p, err := resultBytes(r.ctx, count)
+	if err != nil {
+		return nil, err
+	}
 	n, err := r.readAt(p, pos)
 	return p[:n], err
 }
@@ -587,7 +602,7 @@ func (c calls) MFReaddir(ctx context.Context, fsid string, count ...int) ([]*mim
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !f.begun {
-		if f.list, err = t.list(ino); err != nil {
+		if f.list, err = t.page(ctx, ino, "", 0); err != nil {
 			return nil, err
 		}
 		f.begun = true
@@ -605,20 +620,7 @@ func (c calls) MFReaddir(ctx context.Context, fsid string, count ...int) ([]*mim
 const maxEntries = 1_000_000
 
 // list reads a directory in the order of names.
-func (t tree) list(ino uint64) ([]*mimei.FileInfo, error) {
-	out := []*mimei.FileInfo{}
-	err := t.ReadDirAttr(ino, 0, func(e *files.Entry, a *files.Attr) bool {
-		if a != nil && !hidden(e.Name) {
-			out = append(out, info(e.Name, a))
-		}
-		return len(out) <= maxEntries
-	})
-	if err == nil && len(out) > maxEntries {
-		err = fail(mimei.ErrTooLarge, "the directory has more than %d entries; FSReadDir reads it in pieces", maxEntries)
-	}
-	slices.SortFunc(out, func(a, b *mimei.FileInfo) int { return strings.Compare(a.FName, b.FName) })
-	return out, err
-}
+func (t tree) list(ino uint64) ([]*mimei.FileInfo, error) { return t.listAfter(ino, "", 0, &reply{}) }
 
 // MFTruncate makes a file shorter, or longer with zeros.
 func (c calls) MFTruncate(ctx context.Context, fsid string, size int64) error {
@@ -661,7 +663,7 @@ func (c calls) MFSetObject(ctx context.Context, fsid string, obj any) error {
 	kind := ""
 	switch x := obj.(type) {
 	case nil:
-		return fail(mimei.ErrArg, "nil is no value; MFTruncate empties a file")
+		return fail(mimei.ErrArg, "nil is not a value; MFTruncate empties a file")
 	case []byte:
 		text = x
 	case string:

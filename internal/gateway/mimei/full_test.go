@@ -44,8 +44,13 @@ func TestFull(t *testing.T) {
 	}
 	export := p.text("MMExport", anna, mid, p.text("MMBackup", anna, mid, ""))
 	p.do("MMDelVers", anna, mid, "1")
+	tx := p.text("MMOpen", anna, mid, "")
+	p.do("Begin", tx, 600)
+	p.do("Set", tx, "b", 1)
 	quota(1)
 	until(mimei.ErrQuota)
+	p.refused(mimei.ErrQuota, "Commit", tx)
+	p.do("Rollback", tx)
 	p.refused(mimei.ErrQuota, "Sadd", db, "s", "m")
 	p.is(int64(2), "Get", db, "a")
 	p.is(int64(1), "Del", db, "a")

@@ -19,6 +19,7 @@ type handle struct {
 	mid     string
 	number  uint64 // of the version; 0 is cur
 	used    atomic.Int64
+	txBytes atomic.Int64 // about what the open transaction adds
 	seat    *seat
 	file    *file // nil of a database
 	trusted bool  // of another server, which has looked at the rights
@@ -140,15 +141,7 @@ func (c calls) MMClose(ctx context.Context, mmsid string) error {
 type data struct {
 	*db.Tx
 	split bool
-	full  bool // has no room for more
-}
-
-// room fails when the database has no room for more.
-func (d data) room() error {
-	if d.full {
-		return fail(mimei.ErrQuota, "the database has no room left: delete something, or have its quota raised")
-	}
-	return nil
+	reply *reply // of the call
 }
 
 // database finds the database of a handle, and checks the rights on it.
@@ -171,6 +164,9 @@ func (s *Service) database(ctx context.Context, id string, write bool) (*handle,
 		return nil, nil, fail(mimei.ErrReadOnly, "versions do not change; open cur to write")
 	}
 	v, err := h.seat.take(ctx)
+	if err == nil && write && !h.trusted {
+		err = s.refuseImporting(h.mid)
+	}
 	if err == nil {
 		err = h.stays(v)
 	}
@@ -242,30 +238,24 @@ func (s *Service) write(ctx context.Context, id string, fn func(data) error) err
 	return s.run(ctx, id, true, fn)
 }
 
-// grow is write for what may take room.
-func (s *Service) grow(ctx context.Context, id string, fn func(data) error) error {
-	return s.write(ctx, id, func(d data) error {
-		if err := d.room(); err != nil {
-			return err
-		}
-		return fn(d)
-	})
-}
-
 func (s *Service) run(ctx context.Context, id string, write bool, fn func(data) error) error {
 	h, d, err := s.database(ctx, id, write)
 	if err != nil {
 		return err
 	}
-	full := d.Full()
-	do := func(tx *db.Tx) error { return fn(data{tx, d.Split(), full}) }
+	return h.run(ctx, d, write, fn)
+}
+
+// run runs fn on the handle's database, or in its transaction.
+func (h *handle) run(ctx context.Context, d *db.DB, write bool, fn func(data) error) error {
+	do := func(tx *db.Tx) error { return fn(data{tx, d.Split(), &reply{}}) }
 	switch tx := h.open(); {
 	case tx != nil:
 		return h.inTx(tx, do)
 	case write:
 		return d.Update(ctx, do)
 	}
-	return d.View(ctx, do)
+	return view(ctx, d, fn)
 }
 
 // inTx runs a call in a transaction. One that has run out of time is told of once.
@@ -321,6 +311,7 @@ func (c calls) Begin(ctx context.Context, dbsid string, timeout int) error {
 	first := h.tx == nil
 	if first {
 		h.tx = tx
+		h.txBytes.Store(0)
 	}
 	h.mu.Unlock()
 	if !first {
@@ -331,7 +322,7 @@ func (c calls) Begin(ctx context.Context, dbsid string, timeout int) error {
 }
 
 // endTx takes the transaction from a handle. It stays if it is to be committed and the
-// right to write has been taken away since it began.
+// right to write has been taken away since it began, or there is no space for it.
 func (s *Service) endTx(ctx context.Context, id string, commit bool) (*db.Txn, error) {
 	h, err := s.handle(id)
 	if err != nil {
@@ -346,6 +337,9 @@ func (s *Service) endTx(ctx context.Context, id string, commit bool) (*db.Txn, e
 		v, err := h.seat.take(ctx)
 		if err == nil {
 			err = h.stays(v)
+		}
+		if n := h.txBytes.Load(); err == nil && commit && n > 0 && h.open() != nil {
+			err = v.DB.Admit(ctx, n)
 		}
 		if err != nil {
 			return nil, err

@@ -39,13 +39,19 @@ func (s *Service) ServeMember(nc net.Conn) {
 		return // the other side looks for the medium's next server
 	}
 	defer s.calls.Done()
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancel(asServer(context.Background()))
 	defer cancel()
 	h := &host{s: s, nc: nc, enc: gob.NewEncoder(nc)}
 	h.mu.running = map[uint64]context.CancelFunc{}
 	dec := gob.NewDecoder(nc)
 	var q question
 	if err := nc.SetReadDeadline(time.Now().Add(callTimeout)); err != nil || dec.Decode(&q) != nil {
+		return
+	}
+	if q.Op == opLock {
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		h.answer(&response{ID: q.ID, Error: failureOf(s.backend.Lock(ctx, Kind(q.NewName), q.Name, q.Flags != 0))})
 		return
 	}
 	err := h.begin(ctx, q)

@@ -24,6 +24,7 @@ func (absent) Visit(context.Context, Kind, string, uint64) (*Visit, error) {
 	return nil, atoll.ErrUnavailable
 }
 func (absent) Login(context.Context, string, string) (User, error) { return User{}, atoll.ErrDenied }
+func (absent) Register(context.Context, string, string) error      { return atoll.ErrDenied }
 func (absent) User(context.Context, string) (User, error)          { return User{}, atoll.ErrUnavailable }
 func (absent) Cluster(context.Context) (Cluster, error)            { return Cluster{}, atoll.ErrUnavailable }
 

@@ -151,7 +151,7 @@ const (
 
 func (u *unpacker) fail(why string) {
 	if u.err == nil {
-		u.err = fail(mimei.ErrArg, "this is no hprose: %s, %d bytes before its end", why, len(u.b))
+		u.err = fail(mimei.ErrArg, "invalid hprose: %s, %d bytes before its end", why, len(u.b))
 	}
 	u.b = nil
 }
@@ -314,7 +314,7 @@ func (u *unpacker) number(text string) any {
 	}
 	f, err := strconv.ParseFloat(text, 64)
 	if err != nil {
-		u.fail(fmt.Sprintf("%q is no number", text))
+		u.fail(fmt.Sprintf("%q is not a number", text))
 	}
 	return f
 }
@@ -354,7 +354,7 @@ func (u *unpacker) time(c byte) time.Time {
 			return t.UTC()
 		}
 	}
-	u.fail(fmt.Sprintf("%q is no time", text))
+	u.fail(fmt.Sprintf("%q is not a time", text))
 	return time.Time{}
 }
 
@@ -485,7 +485,13 @@ func (s *Service) serveHprose(w http.ResponseWriter, r *http.Request) {
 
 // postHprose answers hprose over HTTP; GET asks which calls there are.
 func (s *Service) postHprose(w http.ResponseWriter, r *http.Request) {
-	msg, err := readBody(w, r)
+	var msg []byte
+	c, err := s.admit(r.Context())
+	if err == nil {
+		defer c.release()
+		r = r.WithContext(withCharge(r.Context(), c))
+		msg, err = s.readBody(w, r)
+	}
 	if err != nil {
 		out := &packer{}
 		out.WriteByte('E')
@@ -495,5 +501,5 @@ func (s *Service) postHprose(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/hprose")
-	_, _ = w.Write(s.hprose(r.Context(), msg))
+	_, _ = replyWriter{w, c}.Write(s.hprose(r.Context(), msg))
 }

@@ -143,7 +143,7 @@ func (m *importer) run(ctx context.Context) error {
 			return fail(mimei.ErrConflict, "version %s of medium %s is here with other contents: both clusters have changed it", m.head.Ver, mid)
 		}
 		if h.r.Importing { // we crashed
-			return m.s.discard(ctx, h)
+			return m.s.unlock(ctx, mid)
 		}
 		return nil // it is here
 	}
@@ -157,26 +157,33 @@ func (m *importer) run(ctx context.Context) error {
 			return fail(mimei.ErrVersion, "the export continues version %s, which is not here; export all of it, or from a version that both have", m.head.Base)
 		}
 	}
-	if err := m.untouched(ctx, h); err != nil {
+	if err := m.untouched(ctx, h); err != nil { // before mounts are interrupted in vain
 		return err
 	}
-	// Calls cannot write to cur from now on, so when we crash it is known to be of no worth.
-	if _, err := m.s.change(ctx, mid, func(_ *db.Tx, r *record) error { r.Importing = true; return nil }); err != nil {
-		return err
+	if err = m.s.lock(ctx, h.r); err == nil {
+		err = m.replace(ctx, h, base, number)
 	}
-	if err := m.untouched(ctx, h); err != nil { // one has written while it was compared
-		return errors.Join(err, m.s.whole(context.WithoutCancel(ctx), mid))
-	}
-	err = m.fill(ctx, h, base)
-	if err == nil {
-		err = m.keep(ctx, number)
-	}
-	if err != nil {
-		if derr := m.s.discard(context.WithoutCancel(ctx), h); derr != nil {
-			return errors.Join(err, fmt.Errorf("take cur back: %w", derr))
-		}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
+	defer cancel()
+	if uerr := m.s.unlock(ctx, mid); uerr != nil {
+		return errors.Join(err, fmt.Errorf("unlock cur: %w", uerr))
 	}
 	return err
+}
+
+// replace makes cur, which is locked, the imported version.
+func (m *importer) replace(ctx context.Context, h history, base *Version, number int64) error {
+	if err := m.untouched(ctx, h); err != nil { // a client may have written until the lock was set
+		return err
+	}
+	// From here on cur has nothing of its own, and may be discarded after a crash.
+	if _, err := m.s.change(ctx, h.r.Mid, func(_ *db.Tx, r *record) error { r.Importing = true; return nil }); err != nil {
+		return err
+	}
+	if err := m.fill(ctx, h, base); err != nil {
+		return err
+	}
+	return m.keep(ctx, number)
 }
 
 // untouched fails when cur has what no version has, unless an import left it there.
@@ -191,7 +198,7 @@ func (m *importer) untouched(ctx context.Context, h history) error {
 			return err
 		}
 	} else {
-		v, err := m.s.visit(ctx, h.r.kind(), h.r.name(), 0)
+		v, err := m.s.visitRecord(ctx, h.r, 0)
 		if err != nil {
 			return err
 		}
@@ -201,7 +208,7 @@ func (m *importer) untouched(ctx context.Context, h history) error {
 		}
 	}
 	if !same {
-		return fail(mimei.ErrConflict, `cur of medium %s has changes of its own; MMBackup keeps them, MMDelVers "cur" takes them back`, h.r.Mid)
+		return fail(mimei.ErrConflict, `cur of medium %s has local changes; MMBackup keeps them, MMDelVers "cur" discards them`, h.r.Mid)
 	}
 	return nil
 }
@@ -236,7 +243,7 @@ func (m *importer) fill(ctx context.Context, h history, base *Version) (err erro
 	if err != nil {
 		return err
 	}
-	if m.v, err = m.s.visit(ctx, h.r.kind(), h.r.name(), 0); err != nil {
+	if m.v, err = m.s.visitRecord(ctx, h.r, 0); err != nil {
 		return err
 	}
 	defer m.v.Leave()
@@ -317,7 +324,11 @@ func (m *importer) load(ctx context.Context) error {
 
 func (v *Visit) load(ctx context.Context, batch []*item) error {
 	if v.far == nil {
-		if err := (data{full: v.DB.Full()}).room(); err != nil {
+		size := 0
+		for _, i := range batch {
+			size += len(i.Name) + len(i.data)
+		}
+		if err := v.DB.Admit(ctx, int64(size)); err != nil {
 			return err
 		}
 		return v.DB.Update(ctx, func(tx *db.Tx) error {
@@ -426,7 +437,7 @@ func scoreOf(b []byte, split bool) (db.Score, error) {
 	}
 	s := db.Score(binary.BigEndian.Uint64(b))
 	if !split && math.IsNaN(s.Float()) {
-		return 0, fail(mimei.ErrIntegrity, "a score that is no number")
+		return 0, fail(mimei.ErrIntegrity, "a score that is not a number")
 	}
 	return s, nil
 }
@@ -526,7 +537,7 @@ func (m *importer) keepMac(ctx context.Context, f *incoming) error {
 		return err
 	}
 	if macidOf(f.Size, sums) != f.Path {
-		return fail(mimei.ErrIntegrity, "file %s is not what its name says", shorten(f.Path))
+		return fail(mimei.ErrIntegrity, "file %s does not match its name", shorten(f.Path))
 	}
 	mac := &macFile{id: f.Path, size: f.Size, sums: sums}
 	return m.s.keepMac(ctx, m.x, f.t, f.ino, mac, func(tx *db.Tx) error { // which keeps it until a version refers to it

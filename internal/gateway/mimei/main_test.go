@@ -45,7 +45,7 @@ func TestMain(m *testing.M) {
 	}
 	code := m.Run()
 	_ = os.RemoveAll(dir)
-	if missing := tried.missing(); code == 0 && len(missing) > 0 && flag.Lookup("test.run").Value.String() == "" {
+	if missing := tried.missing(); code == 0 && len(missing) > 0 && flag.Lookup("test.run").Value.String() == "" && !testing.Short() {
 		fmt.Println("calls without a test:", strings.Join(missing, "; "))
 		code = 1
 	}

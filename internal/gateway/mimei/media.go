@@ -112,7 +112,7 @@ func (s *Service) create(ctx context.Context, r *record, make func(Medium) error
 
 // addContent makes the one file of a File.
 func (s *Service) addContent(ctx context.Context, r *record) error {
-	v, err := s.visit(ctx, KindFS, r.name(), 0)
+	v, err := s.visitRecord(ctx, r, 0)
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func (c calls) MMOpen(ctx context.Context, sid, mid, ver string, opt ...string) 
 		return c.s.keepFile(ctx, h, r)
 	}
 	h.seat = newSeat(func(ctx context.Context) (*Visit, error) {
-		return c.s.visit(ctx, r.kind(), r.name(), number)
+		return c.s.visitRecord(ctx, r, number)
 	})
 	if _, err := h.seat.take(ctx); err != nil {
 		h.seat.leave()

@@ -78,12 +78,12 @@ func (s *Service) verify(ctx context.Context, ppt string) (says map[string]strin
 	text, err := base64.RawURLEncoding.DecodeString(body)
 	signature, serr := base64.RawURLEncoding.DecodeString(sig)
 	if err != nil || serr != nil || len(signature) != ed25519.SignatureSize {
-		return nil, u, bad("is no passport")
+		return nil, u, bad("is not a passport")
 	}
 	x, err := maxValues.Unmarshal(text)
 	m, ok := x.(map[string]any)
 	if err != nil || !ok {
-		return nil, u, bad("is no passport")
+		return nil, u, bad("is not a passport")
 	}
 	name, _ := m[pptName].(string)
 	key, err := s.key(ctx, name)

@@ -70,7 +70,7 @@ func (c calls) MMSum(ctx context.Context, sid, mid, ver string, tp ...string) (s
 		}
 		number = v.Number
 	}
-	v, err := c.s.visit(ctx, r.kind(), r.name(), number)
+	v, err := c.s.visitRecord(ctx, r, number)
 	if err != nil {
 		return "", err
 	}

@@ -52,7 +52,7 @@ func newRight(right uint64) uint64 {
 func (s *Service) allowed(ctx context.Context, x *session, mid string, want uint64) (*record, error) {
 	r, err := s.entitled(ctx, x, mid, want)
 	if err == nil && r.Importing && want&mimei.RightWrite != 0 {
-		return nil, fail(mimei.ErrConflict, `cur of medium %s is a part of an import; if that has broken off, do it again, or MMDelVers "cur"`, mid)
+		return nil, fail(mimei.ErrConflict, `cur of medium %s is a part of an import; retry when that has ended or was rolled back, as MMDelVers "cur" does`, mid)
 	}
 	return r, err
 }
@@ -136,7 +136,7 @@ func (c calls) MMSetRight(ctx context.Context, sid, mid, member string, right ui
 		return fail(mimei.ErrArg, "right %#x of a member: want one octet", right)
 	}
 	if member != "" && !isDigest(member) {
-		return fail(mimei.ErrArg, "member %q is no uid", shorten(member))
+		return fail(mimei.ErrArg, "member %q is not a uid", shorten(member))
 	}
 	_, err = c.s.change(ctx, r.Mid, func(_ *db.Tx, r *record) error {
 		switch {

@@ -36,7 +36,7 @@ func (s *Service) room(ctx context.Context, x *session, t tree) (*int64, error) 
 // fits fails unless so many bytes fit in what room has returned.
 func fits(n int64, room *int64) error {
 	if room != nil && n > *room {
-		return fail(mimei.ErrQuota, "your files would take %d bytes more, and you have room for %d; an administrator can grant more", n, max(0, *room))
+		return fail(mimei.ErrQuota, "your files would take %d bytes more, and your quota has %d left; an administrator can raise it", n, max(0, *room))
 	}
 	return nil
 }

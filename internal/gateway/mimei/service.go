@@ -1,6 +1,7 @@
 package mimei
 
 import (
+	"cmp"
 	"context"
 	"crypto/cipher"
 	"crypto/rand"
@@ -13,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 )
 
 const (
@@ -36,7 +38,14 @@ type Options struct {
 	Backend Backend
 	// Idle is how long sessions and handles stay without a call; an hour if 0.
 	Idle time.Duration
-	Log  *slog.Logger
+	// Memory bounds the bytes of all requests and replies together; 128 MiB if nil.
+	Memory *budget.Share
+	// AnonymousMemory is for large requests that show no user's session; Memory if nil.
+	AnonymousMemory *budget.Share
+	// AnyLocked reports whether Backend.Lock has locked a medium that is open here. If no
+	// server has the sessions then, this one takes them to recover the import. It may be nil.
+	AnyLocked func() bool
+	Log       *slog.Logger
 }
 
 // Service answers the calls of MiMei. All methods may be called concurrently.
@@ -46,6 +55,8 @@ type Service struct {
 	log       *slog.Logger
 	functions map[string]function
 	tries     tries
+	memory    *budget.Share
+	anonymous *budget.Share
 	seal      cipher.AEAD // of tickets
 	system    *seat       // the database with what is known of all media
 
@@ -71,6 +82,8 @@ type Service struct {
 		spent    map[string]int64   // by uid: bytes written to temporary files that have a bound
 		turns    map[string]*turn   // by mid, of those that somebody wants
 		seed     []byte             // of the keys of users
+
+		importing map[string]bool // by mid, of those that a running import has locked
 	}
 }
 
@@ -81,6 +94,8 @@ func Open(o Options) *Service {
 	if s.idle == 0 {
 		s.idle = time.Hour
 	}
+	s.memory = cmp.Or(o.Memory, budget.NewShare(budget.MiMei, defaultMemory))
+	s.anonymous = cmp.Or(o.AnonymousMemory, s.memory)
 	s.seal = newSeal()
 	s.functions = functions(calls{s})
 	s.system = newSeat(s.openSystem)
@@ -92,11 +107,13 @@ func Open(o Options) *Service {
 	s.mu.records = map[string]*record{}
 	s.mu.spent = map[string]int64{}
 	s.mu.turns = map[string]*turn{}
+	s.mu.importing = map[string]bool{}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.wg.Go(func() { s.tidy(ctx) })
 	s.wg.Go(func() { s.followUsers(ctx) })
 	s.wg.Go(func() { s.follow(ctx, followPeriod) })
+	s.wg.Go(func() { s.recoverImports(ctx, o.AnyLocked) })
 	return s
 }
 
@@ -156,7 +173,7 @@ func (s *Service) tidy(ctx context.Context) {
 				continue // another server has the files
 			}
 			if _, err := s.clean(ctx, macGrace); err != nil && ctx.Err() == nil {
-				s.log.Warn("unused files not deleted; trying again in an hour", "err", err)
+				s.log.Warn("unused files not deleted; retrying in an hour", "err", err)
 			}
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/value"
 	"github.com/atollstore/atoll/mimei"
 )
@@ -238,12 +239,15 @@ func (c calls) Register(ctx context.Context, par ...string) (string, error) {
 	if who.Name == "" || who.Password == "" {
 		return "", fail(mimei.ErrArg, `want a name and a password, or {"name": …, "password": …}`)
 	}
-	if x, err := c.s.session(who.Sid); err != nil {
+	x, err := c.s.session(who.Sid)
+	if err != nil {
 		return "", err
-	} else if !x.admin && !isLocal(ctx) {
-		return "", fail(mimei.ErrRight, "only administrators make users; give the session of one as the fourth argument")
 	}
-	if err := c.s.backend.Register(ctx, who.Name, who.Password); err != nil {
+	err = c.s.backend.Register(WithPrincipal(ctx, auth.Principal{Name: x.name, Admin: x.admin || isLocal(ctx)}), who.Name, who.Password)
+	if errors.Is(err, atoll.ErrDenied) {
+		err = fail(mimei.ErrRight, "only administrators make users; give the session of one as the fourth argument")
+	}
+	if err != nil {
 		return "", err
 	}
 	return c.s.uid(ctx, who.Name)

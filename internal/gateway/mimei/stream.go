@@ -155,7 +155,7 @@ func (s *items) statement() []byte { return s.sum.Sum([]byte("atoll mimei export
 func (s *items) verify(ctx context.Context) (*heading, error) {
 	first, err := s.next()
 	if err != nil || first.Op != opHead || first.Head == nil {
-		return nil, fail(mimei.ErrArg, "the file is no export of a medium")
+		return nil, fail(mimei.ErrArg, "the file is not an export of a medium")
 	}
 	h := first.Head
 	if h.Format != streamFormat {

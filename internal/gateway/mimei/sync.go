@@ -42,7 +42,7 @@ func newSource(x *session, from string, opt []string) (*source, error) {
 		case "ca":
 			s.CA = v
 		default:
-			return nil, fail(mimei.ErrArg, `option %q: want ppt=PASSPORT of a user there, or ca=HASH of that cluster's authority (GetVar "ca")`, shorten(o))
+			return nil, fail(mimei.ErrArg, `option %q: want ppt=PASSPORT of a user there, or ca=HASH of that cluster's CA (GetVar "ca")`, shorten(o))
 		}
 	}
 	if s.PPT == "" {
@@ -300,11 +300,11 @@ func (s *Service) follow(ctx context.Context, period time.Duration) {
 			})
 		})
 		if err != nil && ctx.Err() == nil {
-			s.log.WarnContext(ctx, "media of other clusters not fetched; trying again later", "err", err)
+			s.log.WarnContext(ctx, "media of other clusters not fetched; retrying later", "err", err)
 		}
 		for mid, src := range all {
 			if err := s.refresh(ctx, mid, src); err != nil && ctx.Err() == nil {
-				s.log.WarnContext(ctx, "medium of another cluster not fetched; trying again later", "mid", mid, "from", src.From, "err", err)
+				s.log.WarnContext(ctx, "medium of another cluster not fetched; retrying later", "mid", mid, "from", src.From, "err", err)
 			}
 		}
 	}

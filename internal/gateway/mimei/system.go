@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/value"
 	"github.com/atollstore/atoll/mimei"
@@ -33,7 +34,7 @@ const (
 //	seed          string  of which the keys of users are made
 //	media         hash    mid: record
 //
-// Those of references are in refs.go and trash.go.
+// Those of references are in refs.go and trash.go, that of imports in importlock.go.
 var (
 	keySeed  = []byte("seed")
 	keyMedia = []byte("media")
@@ -301,7 +302,7 @@ func (s *Service) adopt(ctx context.Context, x *session, name string, old *recor
 	}
 	kept := old != nil && old.is(m) && old.Owner == m.Owner
 	switch {
-	case gone || !kept && m.Owner != x.name && !x.admin:
+	case gone || !kept && !auth.Principal{Name: x.name, Admin: x.admin}.May(auth.Write, m.Owner):
 		return nil, missing
 	case kept && old.ID != "":
 		return old, nil

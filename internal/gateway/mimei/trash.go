@@ -49,7 +49,7 @@ func (c calls) MMDelete(ctx context.Context, sid, mid string, opt ...string) err
 		_, err = c.s.change(ctx, r.Mid, func(_ *db.Tx, r *record) error { r.Trashing = m.ID; return nil })
 	}
 	if err == nil {
-		err = c.s.backend.Remove(ctx, r.name())
+		err = c.s.backend.Remove(c.s.delegate(ctx, r), r.name())
 	}
 	if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 		return err

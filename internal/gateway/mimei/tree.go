@@ -2,6 +2,7 @@ package mimei
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -131,12 +132,7 @@ func (c calls) FSReadDir(ctx context.Context, sid, mmfsid, path, after string, c
 		if err != nil {
 			return err
 		}
-		all, err := p.list(a.Ino)
-		for _, i := range all {
-			if i.FName > after && (count <= 0 || len(out) < count) {
-				out = append(out, i)
-			}
-		}
+		out, err = p.page(ctx, a.Ino, after, count)
 		return err
 	})
 	return out, err
@@ -248,17 +244,29 @@ func (c calls) FSChmod(ctx context.Context, sid, mmfsid, path string, mode uint3
 
 // FSUtimes sets when a file was changed.
 func (c calls) FSUtimes(ctx context.Context, sid, mmfsid, path string, modified time.Time) error {
-	return c.setAttr(ctx, sid, mmfsid, path, files.Set{Fields: files.SetMtime, Mtime: modified.UnixNano()})
+	return c.setAttr(ctx, sid, mmfsid, path, files.Set{Fields: files.SetMtime, Mtime: files.Nanoseconds(modified.Unix(), modified.Nanosecond())})
 }
 
 func (c calls) setAttr(ctx context.Context, sid, mmfsid, path string, s files.Set) error {
 	return c.in(ctx, sid, mmfsid, true, func(p *spot) error {
 		a, err := p.find(path)
+		if err == nil && s.Fields&files.SetMode != 0 {
+			err = p.mayHandle(a)
+		}
 		if err == nil {
 			_, err = p.SetAttr(ctx, a.Ino, s)
 		}
 		return err
 	})
+}
+
+// mayHandle refuses device nodes to all but administrators: on a mount, a node's mode decides
+// who can use the machine's device.
+func (p *spot) mayHandle(a files.Attr) error {
+	if a.IsDevice() && !p.x.admin {
+		return fail(mimei.ErrRight, "only administrators may copy a device node or change its mode")
+	}
+	return nil
 }
 
 // FSSetMime sets what MFGetMimeType says of a file; "" leaves it to its name.
@@ -378,6 +386,9 @@ func (to *spot) copy(ctx context.Context, from origin, a files.Attr, dir uint64,
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+	if err := to.mayHandle(a); err != nil {
+		return err
+	}
 	m := files.Make{Mode: a.Mode &^ (unix.S_ISUID | unix.S_ISGID)} // the copy is root's
 	if a.Mode&unix.S_IFMT == unix.S_IFLNK {
 		target, err := from.Readlink(a.Ino)
@@ -477,7 +488,7 @@ func (t tree) copyAttrs(from tree, src, dst uint64, but ...string) error {
 		return err
 	}
 	for _, name := range names {
-		if name == attrNext || slices.Contains(but, name) || !strings.HasPrefix(name, "user.") && !strings.HasPrefix(name, "system.posix_acl_") {
+		if name == attrNext || slices.Contains(but, name) || !files.IsUserXattr(name) {
 			continue
 		}
 		v, err := from.GetXattr(src, name)
@@ -519,13 +530,52 @@ func (t tree) clear(ctx context.Context, content bool) error {
 type trees struct {
 	a, b tree
 	fn   func(mimei.Change) bool
+	dirs bool // also report directories whose mode, owner or extended attributes differ
 	done bool // fn has seen enough
+}
+
+// sameDir reports whether two directories have the same mode, owner and extended attributes.
+func (t *trees) sameDir(from, to uint64) (bool, error) {
+	a, aerr := t.a.Attr(from)
+	b, berr := t.b.Attr(to)
+	if err := errors.Join(aerr, berr); err != nil || a.Mode != b.Mode || a.UID != b.UID || a.GID != b.GID {
+		return false, err
+	}
+	if a.Ctime == b.Ctime {
+		return true, nil
+	}
+	old, aerr := t.a.xattrs(from)
+	now, berr := t.b.xattrs(to)
+	return maps.Equal(old, now), errors.Join(aerr, berr)
+}
+
+// xattrs returns all extended attributes of an inode.
+func (t tree) xattrs(ino uint64) (map[string]string, error) {
+	names, err := t.ListXattr(ino)
+	all := map[string]string{}
+	for _, name := range names {
+		v, err := t.GetXattr(ino, name)
+		if err != nil && !errors.Is(err, files.ErrNoAttr) {
+			return nil, err
+		}
+		all[name] = string(v)
+	}
+	return all, err
 }
 
 // compare walks over two directories. Inodes that did not change since are skipped.
 func (t *trees) compare(ctx context.Context, path string, from, to uint64) error {
 	if err := ctx.Err(); err != nil {
 		return err
+	}
+	if t.dirs {
+		same, err := t.sameDir(from, to)
+		if err != nil {
+			return err
+		}
+		if t.done = !same && !t.fn(mimei.Change{Type: "file", Name: cmp.Or(path, "/"), Old: true, New: true}); t.done {
+			return nil
+		}
 	}
 	old, err := t.a.entries(from)
 	if err != nil {

@@ -29,7 +29,7 @@ type history struct {
 }
 
 func (s *Service) history(ctx context.Context, r *record) (history, error) {
-	st, err := s.backend.State(ctx, r.name())
+	st, err := s.backend.State(asServer(ctx), r.name()) // references need the versions of any medium (G1)
 	return history{st, r}, err
 }
 
@@ -190,7 +190,7 @@ func (s *Service) take(ctx context.Context, h history, memo string, number int64
 		return Version{}, err
 	}
 	v := Version{Props: map[string]string{propVer: strconv.FormatInt(number, 10), propRefs: refid, propID: id}}
-	if v.Number, err = s.backend.Backup(ctx, h.r.name(), memo, v.Props); err != nil {
+	if v.Number, err = s.backend.Backup(s.delegate(ctx, h.r), h.r.name(), memo, v.Props); err != nil {
 		return Version{}, err
 	}
 	_, err = s.change(ctx, h.r.Mid, func(tx *db.Tx, r *record) error {
@@ -222,7 +222,7 @@ func (c calls) MMRelease(ctx context.Context, sid, mid, ver string) (string, err
 	if err != nil {
 		return "", err
 	}
-	return label(v), c.s.backend.Release(ctx, h.r.name(), v.Number)
+	return label(v), c.s.backend.Release(c.s.delegate(ctx, h.r), h.r.name(), v.Number)
 }
 
 // MMRestore makes cur what it was at a version, references included. Option:
@@ -266,7 +266,7 @@ func (s *Service) restore(ctx context.Context, mid string, number uint64) error 
 	if err != nil {
 		return err
 	}
-	if err := s.backend.Restore(ctx, r.name(), number); err != nil {
+	if err := s.backend.Restore(s.delegate(ctx, r), r.name(), number); err != nil {
 		return err
 	}
 	_, err = s.change(ctx, mid, func(tx *db.Tx, r *record) error {
@@ -350,7 +350,7 @@ func (s *Service) unneeded(ctx context.Context, r *record, vers []Version) (done
 
 // drop deletes a version, then what its references held.
 func (s *Service) drop(ctx context.Context, r *record, number uint64) error {
-	if err := s.backend.DeleteVersion(ctx, r.name(), number); err != nil {
+	if err := s.backend.DeleteVersion(s.delegate(ctx, r), r.name(), number); err != nil {
 		return err
 	}
 	return s.note(ctx, func(tx *db.Tx) error {
@@ -374,7 +374,7 @@ func (s *Service) discard(ctx context.Context, h history) (err error) {
 
 // clear makes cur empty.
 func (s *Service) clear(ctx context.Context, r *record) error {
-	v, err := s.visit(ctx, r.kind(), r.name(), 0)
+	v, err := s.visitRecord(ctx, r, 0)
 	if err != nil {
 		return err
 	}
@@ -415,12 +415,12 @@ func (s *Service) compare(ctx context.Context, r *record, from, to uint64, fn fu
 			return fn(c)
 		})
 	}
-	a, err := s.visit(ctx, r.kind(), r.name(), from)
+	a, err := s.visitRecord(ctx, r, from)
 	if err != nil {
 		return err
 	}
 	defer a.Leave()
-	b, err := s.visit(ctx, r.kind(), r.name(), to)
+	b, err := s.visitRecord(ctx, r, to)
 	if err != nil {
 		return err
 	}
@@ -440,7 +440,7 @@ func (s *Service) differ(ctx context.Context, name string, from uint64, a, b *Vi
 		return err
 	}
 	if a.Files != nil {
-		return (&trees{a: tree{a.Files}, b: tree{b.Files}, fn: fn}).compare(ctx, "", rootIno, rootIno)
+		return (&trees{a: tree{a.Files}, b: tree{b.Files}, fn: fn, dirs: true}).compare(ctx, "", rootIno, rootIno)
 	}
 	return db.Diff(ctx, a.DB, b.DB, func(c db.Change) bool {
 		kind := c.New
@@ -527,10 +527,10 @@ func (c calls) MMClone(ctx context.Context, sid, mid, ver, mark string) (string,
 		if err != nil {
 			return err
 		}
-		err = c.s.backend.Clone(ctx, from.name(), v.Number, m)
+		err = c.s.backend.Clone(c.s.delegate(ctx, from), from.name(), v.Number, m)
 		if errors.Is(err, atoll.ErrExist) { // of a try that we crashed in
 			if err = c.s.backend.Remove(ctx, m.Name); err == nil {
-				err = c.s.backend.Clone(ctx, from.name(), v.Number, m)
+				err = c.s.backend.Clone(c.s.delegate(ctx, from), from.name(), v.Number, m)
 			}
 		}
 		return err

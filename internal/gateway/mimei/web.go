@@ -9,12 +9,15 @@ import (
 	"net"
 	"net/http"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/gorilla/websocket"
 
+	"github.com/atollstore/atoll/internal/budget"
 	machine "github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/value"
 	"github.com/atollstore/atoll/mimei"
@@ -29,6 +32,8 @@ const (
 	maxAtOnce = 64
 	// silence is how long a WebSocket may say nothing; it is asked at half time.
 	silence = 2 * time.Minute
+	// bodyTimeout is how long a client may take to send the body of an HTTP request.
+	bodyTimeout = 5 * time.Minute
 )
 
 // Paths lists what the handler serves; those that end in "/" with all below.
@@ -135,12 +140,38 @@ func answer(w http.ResponseWriter, result any, err error) {
 
 // serveCall answers POST /mimei/CALL with the arguments as a list.
 func (s *Service) serveCall(w http.ResponseWriter, r *http.Request) {
-	result, err := s.httpCall(w, r)
-	answer(w, result, err)
+	c, err := s.admit(r.Context())
+	if err != nil {
+		answer(w, nil, err)
+		return
+	}
+	defer c.release()
+	result, err := s.httpCall(w, r.WithContext(withCharge(r.Context(), c)))
+	answer(replyWriter{w, c}, result, err)
+}
+
+// replyWriter sends a reply that holds memory of the budget, and gives up a client that
+// stops reading it.
+type replyWriter struct {
+	http.ResponseWriter
+	charge *charge
+}
+
+// Write implements io.Writer.
+func (w replyWriter) Write(p []byte) (n int, err error) {
+	control := http.NewResponseController(w.ResponseWriter)
+	w.charge.holdReply(len(p))
+	for k := 0; n < len(p) && err == nil; n += k {
+		_ = control.SetWriteDeadline(time.Now().Add(silence)) // Write reports a dead connection
+		stop := w.charge.watch(func() { _ = control.SetWriteDeadline(time.Now()) })
+		k, err = w.ResponseWriter.Write(p[n:min(len(p), n+budget.StallBytes)])
+		stop()
+	}
+	return n, err
 }
 
 func (s *Service) httpCall(w http.ResponseWriter, r *http.Request) (any, error) {
-	text, err := readBody(w, r)
+	text, err := s.readBody(w, r)
 	if err != nil {
 		return nil, err
 	}
@@ -159,8 +190,17 @@ func (s *Service) httpCall(w http.ResponseWriter, r *http.Request) (any, error) 
 	return s.Call(r.Context(), r.PathValue("call"), args)
 }
 
-func readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
-	text, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequest))
+func (s *Service) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+	control := http.NewResponseController(w)
+	_ = control.SetReadDeadline(time.Now().Add(bodyTimeout)) // Read reports a dead connection
+	abort := func() { _ = control.SetReadDeadline(time.Now()) }
+	text, err := io.ReadAll(&chargedReader{ctx: r.Context(), s: s, abort: abort, r: http.MaxBytesReader(w, r.Body, maxRequest)})
+	if err == nil {
+		_ = control.SetReadDeadline(time.Time{}) // or it would cancel a long call
+	}
+	if errors.Is(err, mimei.ErrUnavailable) {
+		return nil, err
+	}
 	var big *http.MaxBytesError
 	if errors.As(err, &big) {
 		return nil, fail(mimei.ErrTooLarge, "a request may have %d MiB; send files in slices", maxRequest>>20)
@@ -175,7 +215,9 @@ func readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 type socket struct {
 	s     *Service
 	conn  *websocket.Conn
-	write sync.Mutex // a message at a time
+	write sync.Mutex    // a message at a time
+	moved atomic.Uint64 // pieces of messages that were sent
+	known bool          // the last message was long and showed a user's session; of the reader
 	slots chan struct{}
 	wg    sync.WaitGroup
 }
@@ -219,23 +261,53 @@ func (c *socket) serve(ctx context.Context, answer int, handle func(ctx context.
 		if err != nil {
 			return
 		}
-		msg, err := value.ReadAll(r, last)
+		c.slots <- struct{}{} // first, so that a charged message never waits for the calls before it
+		msg, charge, err := c.read(ctx, r, last)
 		if err != nil {
 			return
 		}
 		last = len(msg)
-		c.slots <- struct{}{}
 		reply := cmp.Or(answer, kind)
 		c.wg.Go(func() {
 			defer func() { <-c.slots }()
+			defer charge.release()
 			defer c.s.survive(c.conn)
 			var l loan
 			defer func() { l.buf.Release() }()
-			if out := handle(context.WithValue(ctx, loanKey{}, &l), kind, msg); out != nil {
-				c.send(reply, out)
+			if out := handle(context.WithValue(withCharge(ctx, charge), loanKey{}, &l), kind, msg); out != nil {
+				size := 0
+				for _, part := range out {
+					size += len(part)
+				}
+				charge.holdReply(size)
+				c.send(reply, out, charge)
 			}
 		})
 	}
+}
+
+// read reads a message within the budget; last is the length of the one before. On success
+// the caller releases the charge. If no memory comes, the client is told to try again later.
+func (c *socket) read(ctx context.Context, r io.Reader, last int) (msg []byte, charge *charge, err error) {
+	ahead := min(last, maxLoan) // what ReadAll allocates before it reads
+	if !c.known {
+		ahead = min(ahead, unchargedBytes/copies)
+	}
+	if charge, err = c.s.admit(ctx); err == nil {
+		if err = charge.grow(ctx, copies*int64(ahead)); err == nil {
+			_ = c.conn.SetReadDeadline(time.Now().Add(silence)) // Read reports a dead connection
+			in := &chargedReader{ctx: withCharge(ctx, charge), s: c.s, r: r, prepaid: ahead, abort: c.abort}
+			msg, err = value.ReadAll(in, ahead)
+			c.known = in.known
+		}
+		if err != nil {
+			charge.release()
+		}
+	}
+	if errors.Is(err, mimei.ErrUnavailable) {
+		_ = c.conn.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseTryAgainLater, "the server has no memory for the request; retry"), time.Now().Add(time.Second))
+	}
+	return msg, charge, err
 }
 
 // survive ends a connection, not the process, when a call met a fault of ours. It is deferred.
@@ -247,7 +319,7 @@ func (s *Service) survive(conn io.Closer) {
 	if text, ok := p.(string); ok && strings.HasPrefix(text, "assertion") {
 		panic(p)
 	}
-	s.log.Error("a call failed badly; please report it", "err", p, "stack", string(debug.Stack()))
+	s.log.Error("internal error in a call; please report it", "err", p, "stack", string(debug.Stack()))
 	_ = conn.Close()
 }
 
@@ -259,25 +331,40 @@ type loanKey struct{}
 // maxLoan is its greatest size.
 const maxLoan = 8 << 20
 
-// resultBytes returns memory for the result of a call, with anything in it.
-func resultBytes(ctx context.Context, n int64) []byte {
+// resultBytes returns memory for the result of a call, with anything in it. It waits for
+// the budget.
+func resultBytes(ctx context.Context, n int64) ([]byte, error) {
+	if err := chargeOf(ctx).grow(ctx, copies*n); err != nil {
+		return nil, err
+	}
 	l, _ := ctx.Value(loanKey{}).(*loan)
 	if l == nil || l.buf != nil || n > maxLoan {
-		return make([]byte, n)
+		return make([]byte, n), nil
 	}
 	l.buf = machine.Alloc(int(n))
-	return l.buf.Bytes()
+	return l.buf.Bytes(), nil
 }
 
 // send writes a message of several parts; a client that does not take it is given up.
-func (c *socket) send(kind int, parts [][]byte) {
+func (c *socket) send(kind int, parts [][]byte, charge *charge) {
+	// A reply that waits for its turn holds memory too, and stalls with the one before it.
+	var moved atomic.Uint64
+	moved.Store(c.moved.Load())
+	defer charge.watch(func() {
+		if now := c.moved.Load(); moved.Swap(now) == now {
+			c.abort()
+		}
+	})()
 	c.write.Lock()
 	defer c.write.Unlock()
 	_ = c.conn.SetWriteDeadline(time.Now().Add(silence))
 	w, err := c.conn.NextWriter(kind)
 	for _, p := range parts {
-		if err == nil {
-			_, err = w.Write(p)
+		for piece := range slices.Chunk(p, budget.StallBytes) {
+			if err == nil {
+				_, err = w.Write(piece)
+				c.moved.Add(1)
+			}
 		}
 	}
 	if err == nil {
@@ -287,6 +374,9 @@ func (c *socket) send(kind int, parts [][]byte) {
 		_ = c.conn.Close()
 	}
 }
+
+// abort ends the connection of a client that stalls while others wait for its memory.
+func (c *socket) abort() { _ = c.conn.Close() }
 
 // ping asks whether the client is there, and ends the connection with the service.
 func (c *socket) ping(ctx context.Context) {

@@ -25,6 +25,11 @@ type DialOptions struct {
 	NoStructured bool
 	// Share asks a server of the same machine to share memory, for Fetch.
 	Share bool
+	// Attachment, if set, is told to the server, and no metadata contexts are asked for.
+	Attachment *Attachment
+	// GreetTimeout, if set, bounds the connection and the greeting, which a server that runs
+	// finishes at once.
+	GreetTimeout time.Duration
 	// DialContext replaces the way connections are made, for tests.
 	DialContext func(ctx context.Context, network, addr string) (net.Conn, error)
 }
@@ -41,6 +46,8 @@ type proposal struct {
 	contexts   map[string]uint32 // the ids of the contexts that were chosen
 	text       string            // description
 	loan       *loan             // memory that the server shares, or nil
+	attached   bool              // the server knows attachments
+	epochs     Epochs
 }
 
 // dialer negotiates over one connection.
@@ -53,6 +60,11 @@ type dialer struct {
 // connect makes a connection, exchanges greetings and goes over to TLS if the
 // address wants it. The context bounds the whole negotiation.
 func connect(ctx context.Context, addr Address, o DialOptions) (*dialer, error) {
+	if o.GreetTimeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, o.GreetTimeout)
+		defer cancel()
+	}
 	dial := o.DialContext
 	if dial == nil {
 		var nd net.Dialer
@@ -216,7 +228,11 @@ func (d *dialer) choose() (p proposal, err error) {
 			return p, err
 		}
 	}
-	if p.structured {
+	if a := d.o.Attachment; a != nil {
+		if p.attached, err = d.ask(optAttach, appendAttachment(nil, *a), nil); err != nil {
+			return p, err
+		}
+	} else if p.structured {
 		if err = d.setContexts(&p); err != nil {
 			return p, err
 		}
@@ -305,7 +321,7 @@ func (d *dialer) goExport(p *proposal) error {
 		}
 		if rep == repAck {
 			if !told {
-				return fmt.Errorf("server tells no size: %w", atoll.ErrInvalid)
+				return fmt.Errorf("server reported no size: %w", atoll.ErrInvalid)
 			}
 			return nil
 		}
@@ -326,14 +342,16 @@ func (p *proposal) info(data []byte, told *bool) error {
 		p.size, p.flags = int64(binary.BigEndian.Uint64(data)), binary.BigEndian.Uint16(data[8:])
 		*told = true
 		if p.size < 0 {
-			return fmt.Errorf("server tells a size of %d: %w", uint64(p.size), atoll.ErrTooLarge)
+			return fmt.Errorf("server reported a size of %d: %w", uint64(p.size), atoll.ErrTooLarge)
 		}
 	case kind == infoBlockSize && len(data) == 12:
 		low, best, high := binary.BigEndian.Uint32(data), binary.BigEndian.Uint32(data[4:]), binary.BigEndian.Uint32(data[8:])
 		if low == 0 || low > 64<<10 || low&(low-1) != 0 || best < low || high < best && high < maxPayload {
-			return fmt.Errorf("server tells block sizes %d, %d, %d: %w", low, best, high, atoll.ErrInvalid)
+			return fmt.Errorf("server reported block sizes %d, %d, %d: %w", low, best, high, atoll.ErrInvalid)
 		}
 		p.blocks = Blocks{Min: int(low), Preferred: int(min(best, maxPayload)), Max: int(min(high, maxPayload) / low * low)}
+	case kind == infoEpochs && len(data) == epochsBytes && p.attached:
+		p.epochs = parseEpochs(data)
 	case kind == infoDescription:
 		p.text = string(data)
 	case kind == infoExport || kind == infoBlockSize:

@@ -184,7 +184,7 @@ func (c *Client) find(cookie uint64) (*op, error) {
 func (c *Client) end(o *op) {
 	c.forget(o)
 	if o.err == nil && o.h.typ == cmdRead && o.got != int(o.h.n) {
-		o.err = fmt.Errorf("read %d+%d: %w: %d bytes came: %w", o.h.off, o.h.n, errProtocol, o.got, atoll.ErrIO)
+		o.err = fmt.Errorf("read %d+%d: %w: received %d bytes: %w", o.h.off, o.h.n, errProtocol, o.got, atoll.ErrIO)
 	}
 	o.finish()
 }

@@ -54,19 +54,24 @@ type conn struct {
 	share    *share   // nil if the client has not asked for one
 
 	// Requests. The holder of the token owns in, workers and err.
-	in       input
-	workers  int
-	err      error
-	token    chan struct{} // closed when the stream has ended
-	idle     atomic.Int32  // workers that wait for the token
-	wg       sync.WaitGroup
-	inFlight atomic.Int64
-	budget   budget
-	out      replies
-	paces    [2]pace       // of reads and writes
-	lone     loner         // as in
-	held     atomic.Uint64 // odd while the reader carries out a request (inline.go)
-	seen     uint64        // of held, by the watchdog
+	in        input
+	workers   int
+	err       error
+	token     chan struct{} // closed when the stream has ended
+	idle      atomic.Int32  // workers that wait for the token
+	wg        sync.WaitGroup
+	inFlight  atomic.Int64
+	budget    connBudget
+	clients   *clients    // whose share of the server's memory it draws on
+	quota     *quota      // its device's part of that; nil without a budget
+	chunk     *grant      // which small requests join; as in
+	overQuota atomic.Bool // the reader waits for quota
+	receiving atomic.Bool // the payload of a request with a grant
+	out       replies
+	paces     [2]pace       // of reads and writes
+	lone      loner         // as in
+	held      atomic.Uint64 // odd while the reader carries out a request (inline.go)
+	seen      uint64        // of held, by the watchdog
 
 	requests, readBytes, wroteBytes atomic.Uint64
 
@@ -75,6 +80,8 @@ type conn struct {
 		export     string
 		dev        Device
 		tls, gone  bool
+		stall      stall
+		dropped    bool // to make way for another client
 	}
 	stopped chan struct{} // closed when the stream has ended
 	hurried chan struct{} // takes one wish to end soon
@@ -88,12 +95,12 @@ func newConn(s *Server, nc net.Conn) *conn {
 		token: make(chan struct{}, 1), stopped: make(chan struct{}),
 		hurried: make(chan struct{}, 1), ended: make(chan struct{}),
 	}
-	c.nc = c.raw
+	c.nc, c.clients = c.raw, &s.own
 	peer := peerOf(nc)
 	if tc, ok := nc.(*tls.Conn); ok { // the raw one below it can be closed without a word
 		state := tc.ConnectionState()
 		peer.TLS, c.tls, c.raw, c.nc = &state, true, newSocket(tc.NetConn()), tc
-		c.mu.tls = true
+		c.mu.tls, c.clients = true, &s.forwarded
 	}
 	peer.Left = c.raw.left
 	if a := nc.RemoteAddr(); a != nil {
@@ -128,6 +135,7 @@ func (c *conn) upgrade(tc *tls.Conn) {
 // attach gives the connection its device.
 func (c *conn) attach(asked string, dev Device, info Info) {
 	c.export, c.opened, c.dev, c.readOnly = info.Name, dev, dev, info.ReadOnly
+	c.quota = c.clients.join(dev)
 	if l, ok := dev.(*limited); ok { // one wait for a request, not for each of its parts
 		c.dev, c.limit = l.Device, l.q
 	}
@@ -142,6 +150,7 @@ func (c *conn) attach(asked string, dev Device, info Info) {
 // detach gives the device back.
 func (c *conn) detach() {
 	if c.opened != nil {
+		c.clients.leave(c.opened)
 		c.s.o.Exports.Release(c.opened)
 	}
 }
@@ -309,12 +318,9 @@ func (c *conn) next() (*request, error) {
 	if r.code == 0 && (h.typ == cmdRead || h.typ == cmdWrite) {
 		r.cost += int64(h.n)
 	}
-	if !c.budget.try(r.cost) {
-		c.flushReplies() // they hold budget
-		if err := c.budget.acquire(c.ctx, r.cost); err != nil {
-			r.free()
-			return nil, err
-		}
+	if err := c.reserve(r); err != nil {
+		r.free()
+		return nil, err
 	}
 	if h.typ == cmdWrite {
 		if err := c.readPayload(r); err != nil {
@@ -332,6 +338,10 @@ func (c *conn) next() (*request, error) {
 // readPayload reads a write's payload into buffers, or away if the request is
 // refused (N1).
 func (c *conn) readPayload(r *request) error {
+	if r.grant != nil {
+		c.receiving.Store(true)
+		defer c.receiving.Store(false)
+	}
 	if r.code == 0 {
 		for rest := int(r.n); rest > 0; {
 			p := r.alloc(rest)
@@ -356,20 +366,20 @@ func noEOF(err error) error {
 	return err
 }
 
-// budget bounds the bytes in flight (N2). One goroutine at a time acquires.
-type budget struct {
+// connBudget bounds the bytes in flight (N2). One goroutine at a time acquires.
+type connBudget struct {
 	limit   int64
 	used    atomic.Int64
 	waiting atomic.Bool
 	room    chan struct{}
 }
 
-func (b *budget) init(limit int64) {
+func (b *connBudget) init(limit int64) {
 	b.limit, b.room = limit, make(chan struct{}, 1)
 }
 
 // try takes n bytes if there is room for them; alone, any n has room.
-func (b *budget) try(n int64) bool {
+func (b *connBudget) try(n int64) bool {
 	used := b.used.Load()
 	if used != 0 && used+n > b.limit {
 		return false
@@ -379,7 +389,7 @@ func (b *budget) try(n int64) bool {
 }
 
 // acquire waits for room for n bytes.
-func (b *budget) acquire(ctx context.Context, n int64) error {
+func (b *connBudget) acquire(ctx context.Context, n int64) error {
 	for {
 		if b.try(n) {
 			return nil
@@ -398,7 +408,7 @@ func (b *budget) acquire(ctx context.Context, n int64) error {
 }
 
 // release gives n bytes back.
-func (b *budget) release(n int64) {
+func (b *connBudget) release(n int64) {
 	b.used.Add(-n)
 	if b.waiting.Load() && b.waiting.Swap(false) {
 		select {
@@ -423,6 +433,8 @@ type input struct {
 	buf   []byte
 	a, b  int // what is buffered
 	ahead int // how much to read ahead
+
+	moved atomic.Uint64 // grows with every read from r
 }
 
 func (in *input) init(r io.Reader) {
@@ -460,6 +472,7 @@ func (in *input) fill(n int) error {
 	for in.b < n {
 		m, err := in.r.Read(in.buf[in.b:max(in.ahead, n)])
 		in.b += m
+		in.moved.Add(1)
 		if err != nil && in.b < n {
 			if in.b > 0 {
 				return noEOF(err)
@@ -484,13 +497,22 @@ func (in *input) read(p []byte) error {
 			return nil
 		}
 		if len(p) >= directBytes {
-			_, err := io.ReadFull(in.r, p)
+			_, err := io.ReadFull((*unbuffered)(in), p)
 			return err
 		}
 		if err := in.fill(1); err != nil {
 			return err
 		}
 	}
+}
+
+// unbuffered reads past the buffer.
+type unbuffered input
+
+func (in *unbuffered) Read(p []byte) (int, error) {
+	n, err := in.r.Read(p)
+	in.moved.Add(1)
+	return n, err
 }
 
 // skip reads n bytes away.

@@ -84,7 +84,7 @@ func (c *conn) status(name string, r *request) error {
 	}
 	v, ok := c.dev.(Versioned)
 	if !ok {
-		return fmt.Errorf("tell %s of export %q: %w", name, c.export, atoll.ErrNotExist)
+		return fmt.Errorf("report %s of export %q: %w", name, c.export, atoll.ErrNotExist)
 	}
 	return v.Status(c.ctx, name, int64(r.off), int64(r.n), r.addState)
 }

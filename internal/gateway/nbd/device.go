@@ -61,4 +61,5 @@ type Info struct {
 	Description string
 	Size        int64
 	ReadOnly    bool
+	Epochs      Epochs // for an attachment (SessionOf)
 }

@@ -31,13 +31,19 @@
 // Ours ask for memory that they share with the server (shared.go), and find there
 // what they read, without a copy.
 //
+// # Attachments
+//
+// The client behind a block device names itself and counts its connections
+// (attachment.go), so that Exports can fence the earlier ones.
+//
 // # Invariants
 //
 //   - N1: only WRITE carries a payload, and exactly the announced number of
 //     bytes is consumed whatever is wrong with the request; a bad request never
 //     shifts the stream.
 //   - N2: a connection holds at most its byte budget and its request limit; a
-//     full connection is simply not read from.
+//     full connection is simply not read from. Nor is one whose next request waits
+//     for the memory that all connections share (memory.go).
 //   - N3: FLUSH is passed on only after the device call of every write that was
 //     answered before it, on any connection, returned (they share one Device,
 //     hence CAN_MULTI_CONN).

@@ -58,6 +58,9 @@ func errno(err error) uint32 {
 
 // optionError returns the reply that a failed option is answered with.
 func optionError(err error) uint32 {
+	if errors.Is(err, ErrDetached) {
+		return repDetached
+	}
 	for _, row := range kindCodes() {
 		if errors.Is(err, row.kind) {
 			return row.rep
@@ -78,13 +81,13 @@ func tagged(err error, code uint32) string {
 	tag := ""
 	for _, row := range kindCodes() {
 		if errors.Is(err, row.kind) {
-			if kindOf(code) != row.kind {
+			if !errors.Is(kindOf(code), row.kind) {
 				tag = " [" + row.tag + "]"
 			}
 			break
 		}
 	}
-	return text[:min(len(text), maxString-len(tag))] + tag
+	return wireText(text, maxString-len(tag)) + tag
 }
 
 // untag takes a tag off a text. kind is nil if there is none.
@@ -114,6 +117,8 @@ func kindOf(code uint32) error {
 		return atoll.ErrClosed
 	case repUnknown:
 		return atoll.ErrNotExist
+	case repDetached:
+		return ErrDetached
 	}
 	return atoll.ErrIO
 }

@@ -1,6 +1,7 @@
 package nbd
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"time"
@@ -86,7 +87,7 @@ func (c *conn) execute(r *request) {
 		c.fail(r, r.code, r.why, r.off)
 		return
 	}
-	err := c.admit(r)
+	err := c.admit(c.ctx, r)
 	if err != nil {
 		c.failWith(r, err, r.off)
 		return
@@ -279,7 +280,7 @@ func (c *conn) failWith(r *request, err error, at uint64) {
 	if r.typ == cmdZeroes && r.flags&cmdFastZero != 0 && errors.Is(err, atoll.ErrUnsupported) {
 		code = errnoNotSup
 	}
-	if c.ctx.Err() != nil {
+	if c.ctx.Err() != nil || errors.Is(err, context.Canceled) { // as when a gateway stops forwarding
 		code = errnoShutdown
 	}
 	c.fail(r, code, tagged(err, code), at)
@@ -295,7 +296,7 @@ func (c *conn) fail(r *request, code uint32, why string, at uint64) {
 		r.head(0)
 		return
 	}
-	why = why[:min(len(why), maxString)]
+	why = wireText(why, maxString)
 	typ, n := uint16(chunkError), 6+len(why)
 	if r.typ == cmdRead {
 		typ, n = chunkErrorOffset, n+8

@@ -28,6 +28,7 @@ type negotiation struct {
 	structured bool
 	metaName   string   // the export that contexts were chosen for
 	contexts   []string // chosen by SET_META_CONTEXT; the index is the id
+	session    *Session // of an attachment, else nil
 }
 
 // negotiate runs the handshake. When it returns nil, the connection is in the
@@ -143,6 +144,8 @@ func (c *conn) option(opt uint32, data []byte) (done bool, err error) {
 		return false, c.optionMeta(opt, data)
 	case optShare:
 		return false, c.optionShare(data)
+	case optAttach:
+		return false, c.optionAttach(data)
 	}
 	return false, c.replyError(opt, repUnsup, fmt.Sprintf("option %d is not supported", opt))
 }
@@ -213,7 +216,7 @@ func (c *conn) sendInfo(opt uint32, req infoRequest, info Info) error {
 			if info.Description == "" {
 				continue
 			}
-			out = append(out, info.Description...)
+			out = append(out, wireText(info.Description, maxString)...)
 		case infoBlockSize:
 			out = binary.BigEndian.AppendUint32(out, minBlock)
 			out = binary.BigEndian.AppendUint32(out, preferredBlock)
@@ -223,7 +226,7 @@ func (c *conn) sendInfo(opt uint32, req infoRequest, info Info) error {
 			return err
 		}
 	}
-	return nil
+	return c.sendEpochs(opt, info.Epochs)
 }
 
 // transmissionFlags returns the flags of an export on this connection.
@@ -251,7 +254,7 @@ func (c *conn) optionList(data []byte) error {
 	}
 	for _, e := range all {
 		c.renewDeadline()
-		out := append(appendString(nil, e.Name), e.Description...)
+		out := append(appendString(nil, e.Name), wireText(e.Description, maxString)...)
 		if err := c.reply(optList, repServer, out); err != nil {
 			return err
 		}
@@ -338,7 +341,12 @@ func (c *conn) open(name string) (Info, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.s.o.OpenTimeout)
 	defer cancel()
 	defer c.renewDeadline()
-	dev, info, err := c.s.o.Exports.Open(ctx, name)
+	if c.clients == &c.s.own { // another server may reconnect for clients that it serves already
+		if err := c.s.o.Memory.Admit(); err != nil {
+			return Info{}, err
+		}
+	}
+	dev, info, err := c.s.o.Exports.Open(context.WithValue(ctx, sessionKey{}, c.neg.session), name)
 	if err != nil {
 		return Info{}, err
 	}
@@ -365,7 +373,7 @@ func (c *conn) replyFailure(opt uint32, err error) error {
 
 // replyError answers an option with an error and a text for people.
 func (c *conn) replyError(opt, rep uint32, text string) error {
-	return c.reply(opt, rep, []byte(text[:min(len(text), maxString)]))
+	return c.reply(opt, rep, []byte(wireText(text, maxString)))
 }
 
 // reply sends one reply to an option.

@@ -64,20 +64,23 @@ func (l *limited) Contexts(ctx context.Context) ([]string, error) {
 func (l *limited) Status(ctx context.Context, name string, off, n int64, fn func(n int64, flags uint32) bool) error {
 	v, ok := l.Device.(Versioned)
 	if !ok {
-		return fmt.Errorf("tell %s: %w", name, atoll.ErrNotExist)
+		return fmt.Errorf("metadata context %s: %w", name, atoll.ErrNotExist)
 	}
 	return v.Status(ctx, name, off, n, fn)
 }
 
 // admit returns when a request may begin.
-func (c *conn) admit(r *request) error {
+func (c *conn) admit(ctx context.Context, r *request) error {
+	if r.admitted {
+		return nil
+	}
 	switch r.typ {
 	case cmdRead:
-		return c.limit.Wait(c.ctx, qos.Read, int64(r.n))
+		return c.limit.Wait(ctx, qos.Read, int64(r.n))
 	case cmdWrite:
-		return c.limit.Wait(c.ctx, qos.Write, int64(r.n))
+		return c.limit.Wait(ctx, qos.Write, int64(r.n))
 	case cmdTrim, cmdZeroes:
-		return c.limit.Wait(c.ctx, qos.Write, 0)
+		return c.limit.Wait(ctx, qos.Write, 0)
 	}
 	return nil
 }

@@ -4,10 +4,12 @@ import (
 	"bufio"
 	"net"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/host"
 )
 
@@ -18,17 +20,19 @@ const maxPiece = 8 << 20
 // carries it out owns it until finish, then the writer.
 type request struct {
 	header
-	code   uint32 // what it is refused with, 0 if it is in order
-	why    string
-	failed bool
-	cost   int64
-	start  time.Time
-	bufs   []*host.Buffer // the payload, in or out
-	into   []byte         // where a read into shared memory goes, or nil
-	busy   *atomic.Bool   // of that place
-	heads  []byte         // memory of the reply's headers
-	out    [][]byte       // the reply
-	next   *request
+	code     uint32 // what it is refused with, 0 if it is in order
+	why      string
+	failed   bool
+	cost     int64
+	admitted bool   // it has passed the throttle
+	grant    *grant // of the server's memory, if it is counted there
+	start    time.Time
+	bufs     []*host.Buffer // the payload, in or out
+	into     []byte         // where a read into shared memory goes, or nil
+	busy     *atomic.Bool   // of that place
+	heads    []byte         // memory of the reply's headers
+	out      [][]byte       // the reply
+	next     *request
 
 	runs     []run // extents, found by addRun
 	runsLeft int64 // how much of the range is to come
@@ -70,6 +74,8 @@ func (r *request) free() {
 		b.Release()
 		r.bufs[i] = nil
 	}
+	r.grant.leave()
+	r.grant, r.admitted = nil, false
 	clear(r.out)
 	r.bufs, r.out, r.heads, r.runs = r.bufs[:0], r.out[:0], r.heads[:0], r.runs[:0]
 	r.code, r.why, r.failed, r.next = 0, "", false, nil
@@ -134,6 +140,7 @@ type replies struct {
 	}
 
 	flying *atomic.Int64 // requests whose reply is not out
+	moved  atomic.Uint64 // grows with every budget.StallBytes that are sent, or sooner
 
 	// Owned by whoever writes.
 	sock   *socket // one of the kernel's, or else nil
@@ -277,20 +284,40 @@ func (o *replies) write(list *request) {
 		o.broken = o.writeBuffered(list) != nil
 		return
 	}
-	o.slices = o.slices[:0]
+	size := 0
 	for r := list; r != nil; r = r.next {
-		o.slices = append(o.slices, r.out...)
+		for _, p := range r.out {
+			for piece := range slices.Chunk(p, budget.StallBytes) {
+				o.slices = append(o.slices, piece)
+				if size += len(piece); size >= budget.StallBytes {
+					o.send()
+					size = 0
+				}
+			}
+		}
 	}
-	o.broken = o.sock.send(o.slices) != nil
+	o.send()
+}
+
+// send sends the slices that were gathered.
+func (o *replies) send() {
+	if len(o.slices) > 0 && !o.broken {
+		o.broken = o.sock.send(o.slices) != nil
+		o.moved.Add(1)
+	}
 	clear(o.slices)
+	o.slices = o.slices[:0]
 }
 
 // writeBuffered sends a list over a connection that cannot gather.
 func (o *replies) writeBuffered(list *request) error {
 	for r := list; r != nil; r = r.next {
 		for _, p := range r.out {
-			if _, err := o.buf.Write(p); err != nil {
-				return err
+			for piece := range slices.Chunk(p, budget.StallBytes) {
+				if _, err := o.buf.Write(piece); err != nil {
+					return err
+				}
+				o.moved.Add(1)
 			}
 		}
 	}

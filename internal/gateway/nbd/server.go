@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 )
 
 // TLSMode says what part TLS plays on a server.
@@ -51,6 +52,8 @@ type Options struct {
 	// MaxBytes bounds the payload in flight of a connection (64 MiB). One
 	// request of the largest size is always let through.
 	MaxBytes int64
+	// Memory bounds that of all connections together. It may be nil.
+	Memory *budget.Pool
 	// HandshakeTimeout is the longest wait for each step of a negotiation (10 s).
 	HandshakeTimeout time.Duration
 	// OpenTimeout bounds opening an export (30 s).
@@ -74,6 +77,8 @@ type Server struct {
 	once     sync.Once
 	nextID   atomic.Uint64
 
+	own, forwarded clients // the latter are other servers
+
 	quick     time.Duration // quickTime, but for tests
 	shares    atomic.Int32  // connections that share memory (shared.go)
 	waiting   atomic.Int32  // connections whose thread waits for a request (lone.go)
@@ -92,6 +97,9 @@ func Serve(o Options) *Server {
 	s := &Server{o: o, drain: make(chan struct{}), wakeWatch: make(chan struct{}, 1), quick: quickTime}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.mu.conns = make(map[*conn]struct{})
+	s.own.share, s.forwarded.share = o.Memory.Share(budget.NBD), o.Memory.Share(budget.NBDForwarded)
+	s.own.share.OnPressure(func() { s.evictStalled(&s.own, nil) })
+	s.forwarded.share.OnPressure(func() { s.evictStalled(&s.forwarded, nil) })
 	s.wg.Go(s.watch)
 	for _, l := range o.Listeners {
 		s.wg.Go(func() { s.accept(l) })
@@ -171,16 +179,41 @@ func (s *Server) ServeConn(nc net.Conn) {
 // enter adds c to the list unless the server is full or closing.
 func (s *Server) enter(c *conn) bool {
 	s.mu.Lock()
+	full := len(s.mu.conns) >= s.o.MaxConnections
+	s.mu.Unlock()
+	replaces := full && s.dropNegotiating()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.draining.Load() {
 		return false
 	}
-	if len(s.mu.conns) >= s.o.MaxConnections {
+	if len(s.mu.conns) >= s.o.MaxConnections && !replaces {
 		s.o.Log.Warn("connection refused: too many; raise the limit or close clients", "peer", c.peer, "limit", s.o.MaxConnections)
 		return false
 	}
 	s.mu.conns[c] = struct{}{}
 	return true
+}
+
+// dropNegotiating closes the oldest connection of a client on TCP that has opened no export, and
+// reports whether there was one. So clients without credentials cannot keep users out.
+func (s *Server) dropNegotiating() bool {
+	all := s.list()
+	slices.SortFunc(all, func(a, b *conn) int { return cmp.Compare(a.id, b.id) })
+	for _, c := range all {
+		if c.clients != &s.own || c.raw.LocalAddr().Network() != "tcp" {
+			continue
+		}
+		c.mu.Lock()
+		drop := c.mu.dev == nil && !c.mu.dropped
+		c.mu.dropped = c.mu.dropped || drop
+		c.mu.Unlock()
+		if drop {
+			_ = c.raw.Close() // it leaves the list by itself
+			return true
+		}
+	}
+	return false
 }
 
 // leave takes c off the list.

@@ -792,11 +792,11 @@ func (c *conn) info(_ *db.Tx, a [][]byte) {
 			redisVersion, s.o.Version, runtime.GOOS, runtime.GOARCH, os.Getpid(), seconds(up), int(up.Hours()/24))},
 		{"clients", fmt.Sprintf("connected_clients:%d\r\nmaxclients:%d\r\nblocked_clients:%d\r\ntracking_clients:0\r\n", s.count.Load(), s.o.MaxClients, blocked)},
 		{"memory", fmt.Sprintf("used_memory:%d\r\nused_memory_human:%.2fM\r\nused_memory_rss:%d\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n", m.HeapAlloc, float64(m.HeapAlloc)/(1<<20), m.Sys)},
-		{"persistence", "loading:0\r\nasync_loading:0\r\nrdb_changes_since_last_save:" + strconv.FormatUint(s.changes(c.user), 10) + "\r\nrdb_bgsave_in_progress:0\r\nrdb_last_bgsave_status:ok\r\naof_enabled:1\r\naof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0\r\naof_last_write_status:ok\r\n"},
+		{"persistence", "loading:0\r\nasync_loading:0\r\nrdb_changes_since_last_save:" + strconv.FormatUint(c.changes(), 10) + "\r\nrdb_bgsave_in_progress:0\r\nrdb_last_bgsave_status:ok\r\naof_enabled:1\r\naof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0\r\naof_last_write_status:ok\r\n"},
 		{"stats", fmt.Sprintf("total_connections_received:%d\r\ntotal_commands_processed:%d\r\npubsub_channels:%d\r\npubsub_patterns:%d\r\n", s.total.Load(), s.done, len(s.hub(c.user).channels), len(s.hub(c.user).patterns))},
 		{"replication", "role:master\r\nconnected_slaves:0\r\nmaster_repl_offset:0\r\n"},
 		{"cluster", "cluster_enabled:0\r\n"},
-		{"keyspace", s.keyspaceInfo(c.user)},
+		{"keyspace", c.keyspaceInfo()},
 	}
 	var b strings.Builder
 	for _, sec := range sections {
@@ -819,26 +819,40 @@ func (c *conn) info(_ *db.Tx, a [][]byte) {
 	c.text(b.String())
 }
 
+// numberedTurn returns a turn of a numbered database for a look, nil if it is not open. In a
+// transaction it keeps the turns that there are, and is nil too if it would have to wait.
+func (c *conn) numberedTurn(number int) *db.Tx {
+	l := c.l
+	o := l.s.known(c.user, "db"+strconv.Itoa(number))
+	if o == nil || o.DB == l.s.empty {
+		return nil
+	}
+	if c.multi != nil && c.multi.running {
+		return c.turnBeside(o.DB)
+	}
+	if !l.enter(o.DB) {
+		return nil
+	}
+	c.uses(o.DB)
+	return l.tx
+}
+
 // changes counts what was ever changed in the numbered databases that are open.
-func (s *Server) changes(user string) (n uint64) {
+func (c *conn) changes() (n uint64) {
 	for i := range databases {
-		if o := s.known(user, "db"+strconv.Itoa(i)); o != nil && o.DB != s.empty {
-			n += s.l.turn(o.DB).Seq()
+		if tx := c.numberedTurn(i); tx != nil {
+			n += tx.Seq()
 		}
 	}
 	return n
 }
 
 // keyspaceInfo lists the numbered databases that are open and not empty.
-func (s *Server) keyspaceInfo(user string) string {
+func (c *conn) keyspaceInfo() string {
 	var b strings.Builder
 	for i := range databases {
-		o := s.known(user, "db"+strconv.Itoa(i))
-		if o == nil || o.DB == s.empty {
-			continue
-		}
-		if n := s.l.turn(o.DB).Keys(db.None); n > 0 {
-			fmt.Fprintf(&b, "db%d:keys=%d,expires=0,avg_ttl=0\r\n", i, n)
+		if tx := c.numberedTurn(i); tx != nil && tx.Keys(db.None) > 0 {
+			fmt.Fprintf(&b, "db%d:keys=%d,expires=0,avg_ttl=0\r\n", i, tx.Keys(db.None))
 		}
 	}
 	return b.String()
@@ -853,8 +867,12 @@ func (c *conn) time(_ *db.Tx, _ [][]byte) {
 
 func (c *conn) dbsize(tx *db.Tx, _ [][]byte) { c.int(tx.Keys(db.None)) }
 
+func flushArgs(a [][]byte) bool {
+	return len(a) == 1 || len(a) == 2 && (is(a[1], "async") || is(a[1], "sync"))
+}
+
 func (c *conn) flushdb(tx *db.Tx, a [][]byte) {
-	if len(a) > 2 || len(a) == 2 && !is(a[1], "async") && !is(a[1], "sync") {
+	if !flushArgs(a) {
 		c.fail(msgSyntax)
 		return
 	}
@@ -866,25 +884,20 @@ func (c *conn) flushdb(tx *db.Tx, a [][]byte) {
 }
 
 // flushall clears the numbered databases; others have names because they matter.
-func (c *conn) flushall(_ *db.Tx, a [][]byte) {
-	if len(a) > 2 || len(a) == 2 && !is(a[1], "async") && !is(a[1], "sync") {
+func (c *conn) flushall(tx *db.Tx, a [][]byte) {
+	if !flushArgs(a) {
 		c.fail(msgSyntax)
 		return
 	}
-	s, user, relayed := c.l.s, c.user, c.relayed
-	if c.multi != nil && c.multi.running {
-		for i := range databases {
-			if o := s.known(user, "db"+strconv.Itoa(i)); o != nil && o.DB != s.empty && o.Writer {
-				c.uses(o.DB)
-				if _, err := c.l.turn(o.DB).Clear(); err != nil {
-					c.err(err)
-					return
-				}
-			}
+	if c.multi != nil && c.multi.running { // tx is of the only one that has keys, if any
+		if tx != nil {
+			c.flushdb(tx, a)
+		} else {
+			c.ok()
 		}
-		c.ok()
 		return
 	}
+	s, user, relayed := c.l.s, c.user, c.relayed
 	c.leaveFor(func() func() {
 		ctx, cancel := context.WithTimeout(context.Background(), syncLimit)
 		defer cancel()

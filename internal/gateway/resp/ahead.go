@@ -31,7 +31,7 @@ func (c *conn) fetch(data []byte) bool {
 	c.l.onReader(func() {
 		read()
 		c.l.post(func() {
-			if c.away = false; !c.closed {
+			if c.comeBack(); !c.closed {
 				c.fetched = true
 				c.goOn()
 			}

@@ -24,7 +24,9 @@ const (
 	listener                   // allowed while subscribed
 	admin                      // has subcommands for administrators only (mayAdmin)
 	blocking
-	awaits // changes by others, so the database has to be there
+	awaits  // changes by others, so the database has to be there
+	frees   // writes, but is not refused for lack of space
+	unsized // may write far more than its arguments
 )
 
 // command is a command of Redis.
@@ -57,7 +59,7 @@ func (c *conn) run(a [][]byte) {
 	c.nextDraft()
 	s := c.l.s
 	s.done++
-	c.failed = false
+	c.failed, c.silent, c.admission = false, false, admission{}
 	cmd := s.find(a[0])
 	if cmd == nil {
 		c.refuse(unknown(s, a))
@@ -77,6 +79,7 @@ func (c *conn) run(a [][]byte) {
 		c.queue(cmd, a)
 	default:
 		from := len(c.out)
+		c.silent = c.mute.off || c.mute.skip
 		c.call(cmd, a)
 		c.muted(from)
 	}
@@ -129,24 +132,40 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	}
 	c.db.used = c.l.now
 	d := c.db.DB
-	if c.full(cmd) {
-		return
-	}
 	tx := c.l.tryTurn(d)
 	if tx == nil {
-		for i := range a {
-			a[i] = bytes.Clone(a[i])
-		}
+		cloneAll(a)
 		c.awaitTurn(d, func() { c.call(cmd, a) })
 		return
 	}
+	need := cmd.demand(a)
+	if need == growsUnsized && leadsElsewhere(queued{cmd, a}, c.dbName) { // and is admitted there
+		need = reads
+	}
+	if !c.admit(d, tx, need, a) {
+		cloneAll(a)
+		c.awaitSpace(d, need, sizeOf(a), func() { c.call(cmd, a) }, c.err)
+		return
+	}
 	c.uses(d)
+	c.wrote = c.wrote || need != reads
 	if c.l.s.events != "" {
 		c.listen(tx, d)
 	}
-	cmd.run(c, tx, a)
+	if need == growsUnsized {
+		c.runIfFits(tx, func() { cmd.run(c, tx, a) })
+	} else {
+		cmd.run(c, tx, a)
+	}
 	if c.l.at != nil && c.l.blocked[c.l.at] != nil {
 		c.l.serve(c.l.at)
+	}
+}
+
+// cloneAll makes arguments outlive the buffer that they were read into.
+func cloneAll(a [][]byte) {
+	for i := range a {
+		a[i] = bytes.Clone(a[i])
 	}
 }
 
@@ -221,17 +240,38 @@ func (s *Server) reap(now time.Time) {
 		if o.DB.Err() == nil && (now.Sub(o.used) < idleAfter || s.l.blocked[o.DB] != nil) {
 			continue
 		}
-		if s.l.at == o.DB {
-			s.l.leave()
+		s.drop(key, o)
+	}
+}
+
+// drop lets go of an opened database. Clients that have it selected open it again.
+func (s *Server) drop(key string, o *opened) {
+	if s.l.at == o.DB {
+		s.l.leave()
+	}
+	for _, c := range s.l.conns {
+		if c.db == o {
+			c.db = nil
 		}
+	}
+	delete(s.dbs, key)
+	o.leave()
+}
+
+// ReleaseUnused lets go of the databases that no connected client uses, so that they can
+// be deleted or renamed. It does not wait for that.
+func (s *Server) ReleaseUnused() {
+	s.l.post(func() {
+		used := map[*opened]bool{}
 		for _, c := range s.l.conns {
-			if c.db == o {
-				c.db = nil
+			used[c.db] = true
+		}
+		for key, o := range s.dbs {
+			if o.DB.Err() != nil || !used[o] && s.l.blocked[o.DB] == nil {
+				s.drop(key, o)
 			}
 		}
-		delete(s.dbs, key)
-		o.leave()
-	}
+	})
 }
 
 // use makes c.db the database that is selected. If that takes time it returns
@@ -241,8 +281,7 @@ func (c *conn) use(need flags, again func(), a [][]byte) bool {
 	if c.db == nil || c.db.DB == s.empty || c.db.DB.Err() != nil {
 		c.db = s.known(c.user, c.dbName)
 	}
-	running := c.multi != nil && c.multi.running
-	if o := c.db; o != nil && (o.DB != s.empty || (o.fresh || running) && !create) {
+	if o := c.db; o != nil && (o.DB != s.empty || o.fresh && !create) {
 		o.fresh = false
 		if need&write != 0 && !o.Writer {
 			c.readOnly()
@@ -250,13 +289,7 @@ func (c *conn) use(need flags, again func(), a [][]byte) bool {
 		}
 		return true
 	}
-	if running {
-		c.fail("TRYAGAIN the database was closed during the transaction")
-		return false
-	}
-	for i := range a {
-		a[i] = bytes.Clone(a[i])
-	}
+	cloneAll(a)
 	c.leaveFar()
 	c.await(c.dbName, create, again, func(err error) {
 		there := errors.As(err, new(*Elsewhere))
@@ -266,6 +299,8 @@ func (c *conn) use(need flags, again func(), a [][]byte) bool {
 		case there, c.relayed && errors.Is(err, atoll.ErrClosed): // the other server is to look for it
 			c.fail(movedOn)
 			c.leave()
+		case !create && errors.Is(err, atoll.ErrNoSpace): // OOM is for what would add data
+			c.fail("TRYAGAIN the database cannot be opened: " + err.Error())
 		default:
 			c.err(err)
 		}
@@ -338,22 +373,6 @@ func (c *conn) await(name string, create bool, again func(), fail func(error)) {
 			again()
 		}
 	})
-}
-
-// full refuses what may take room when the database has none left.
-func (c *conn) full(cmd *command) bool {
-	if cmd.flags&write == 0 || !c.db.DB.Full() {
-		return false
-	}
-	switch cmd.name {
-	case "eval", "evalsha", "fcall": // each command of the script is looked at
-		return false
-	case "del", "unlink", "getdel", "flushdb", "flushall", "expire", "pexpire", "expireat", "pexpireat", "lpop", "rpop", "lrem", "ltrim",
-		"spop", "srem", "hdel", "zrem", "zpopmin", "zpopmax", "zremrangebyrank", "zremrangebyscore", "zremrangebylex", "xdel", "xtrim", "xack":
-		return false
-	}
-	c.err(atoll.ErrNoSpace)
-	return true
 }
 
 func (c *conn) readOnly() {

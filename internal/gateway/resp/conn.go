@@ -32,6 +32,13 @@ type conn struct {
 	used [2]*db.DB // in this round
 	// usedMore says that there were more databases than that.
 	usedMore bool
+	// wrote says that a command of this round may have changed one of them.
+	wrote bool
+	// owes are the marks for what was added to out while the connection was away.
+	owes      []mark
+	owedFrom  int       // where in out that begins
+	admission admission // of the command that runs
+	silent    bool      // its reply is not wanted
 
 	parser parser
 	out    []byte
@@ -66,6 +73,7 @@ type conn struct {
 	wait    *wanted
 	mute    muting
 	long    transfer
+	mem     memory
 }
 
 // ready is called when something happened to the socket.
@@ -86,16 +94,22 @@ func (c *conn) ready(events uint32) {
 
 // stopped reports whether the client's further requests have to wait.
 func (c *conn) stopped() bool {
-	return c.away || c.closed || c.leaving || c.wait != nil || c.long.going != nil || len(c.out)-c.sent > outPause
+	return c.away || c.closed || c.leaving || c.wait != nil || c.long.going != nil || len(c.out)-c.sent > outPause ||
+		c.mem.stop != nil || c.mem.paused || c.partlyAnswered()
 }
+
+// partlyAnswered reports whether more replies to forwarded commands are to be fetched.
+func (c *conn) partlyAnswered() bool { return c.far != nil && c.far.answered > 0 }
 
 // goOn uses the input that there is: one buffer for each round, so that all get
 // their turn.
 func (c *conn) goOn() {
 	if c.long.going != nil {
 		c.sendPart()
+	} else if c.partlyAnswered() {
+		c.sendFar()
 	}
-	if c.stopped() {
+	if c.stopped() || !c.more && len(c.parser.rest) == 0 || !c.reserveInput() {
 		return
 	}
 	if len(c.parser.rest) > 0 && c.parser.pos == 0 { // what was left when it stopped
@@ -120,7 +134,7 @@ func (c *conn) goOn() {
 	case n < len(c.l.buf):
 		c.more = c.half
 	}
-	if n > 0 {
+	if n > 0 && !c.mem.discard {
 		c.feed(c.l.buf[:n])
 	}
 	if c.more && !c.closed {
@@ -169,7 +183,18 @@ func (c *conn) feed(data []byte) bool {
 			if c.far != nil && len(c.far.starts) > 0 && !c.passes(args) {
 				break // it comes after their replies
 			}
-			c.run(args)
+			if c.far != nil && c.blocksWithClaim(args[0]) && (len(c.far.starts) > 0 || len(c.out) > 0) {
+				c.mem.paused = len(c.far.starts) == 0 // the replies leave first, and the claim with them
+				c.join()
+				break
+			}
+			if c.mem.overrun && !c.runsInOverrun(args[0]) {
+				break
+			}
+			from := len(c.out)
+			if c.run(args); len(c.out) > c.mem.out && !c.claimReply(args[0], from) {
+				break
+			}
 		}
 		data = data[n:]
 	}
@@ -197,26 +222,92 @@ func (c *conn) survive() {
 	if text, ok := p.(string); ok && strings.HasPrefix(text, "assertion") {
 		panic(p)
 	}
-	c.l.s.log.Error("a command failed badly; please report it", "cmd", c.last, "err", p, "stack", string(debug.Stack()))
-	if c.l.at != nil {
-		c.l.tx.Spoil()
+	failure := c.l.spoil()
+	if failure != nil && c.in { // the command has met records that read as missing
+		c.retract(c.base, failure)
+		c.settled()
+		return
 	}
+	c.l.s.log.Error("internal error in a command; please report it", "cmd", c.last, "err", p, "stack", string(debug.Stack()))
 	c.close()
 }
 
 // join makes the connection part of the round, so that its replies leave at the
 // end.
 func (c *conn) join() {
-	if !c.in && !c.away {
+	if len(c.owes) == 0 {
+		c.owedFrom = len(c.out)
+	}
+	if c.in || len(c.owes) > 0 {
+		return
+	}
+	c.base = len(c.out)
+	if !c.away {
 		c.in = true
-		c.base = len(c.out)
 		c.l.round.conns = append(c.l.round.conns, c)
 	}
+}
+
+// comeBack ends a time away. If replies were added meanwhile that tell of a database, the
+// connection joins the round to wait for these too (Q1).
+func (c *conn) comeBack() {
+	if c.away = false; len(c.owes) == 0 {
+		return
+	}
+	c.in = true
+	c.l.round.conns = append(c.l.round.conns, c)
+	for _, m := range c.owes {
+		c.l.round.note(m)
+		c.uses(m.db)
+	}
+	c.owes = nil
+}
+
+// sendDurable sends the replies of the round that has ended, and keeps what was added
+// since. Under steady writes a subscriber always has newer messages to wait for.
+func (c *conn) sendDurable() {
+	for !c.closed && !c.cut && c.sent < c.owedFrom {
+		n, errno := sysWrite(c.fd, c.out[c.sent:c.owedFrom])
+		if errno != 0 {
+			break // flush retries, and handles the error
+		}
+		c.sent += n
+	}
+	c.base = c.owedFrom
+	if c.sent == c.base {
+		c.out = c.out[:copy(c.out, c.out[c.sent:])]
+		c.base, c.sent = 0, 0
+	}
+}
+
+// hasUsed reports whether replies of this round may tell of a database.
+func (c *conn) hasUsed(d *db.DB) bool { return c.used[0] == d || c.used[1] == d || c.usedMore }
+
+// settled notes that all replies so far may leave.
+func (c *conn) settled() { c.used, c.usedMore, c.wrote = [2]*db.DB{}, false, false }
+
+// retract takes back the replies from a place on, as what they tell of may not last, and
+// ends the connection. Clients repeat a command after TRYAGAIN, and take OOM for a refusal,
+// so neither is said where something may have changed.
+func (c *conn) retract(from int, err error) {
+	c.out = c.out[:from]
+	if c.wrote {
+		c.fail("ERR it is not known whether this was done: " + err.Error())
+	} else {
+		c.fail("TRYAGAIN the database is not available: " + err.Error())
+	}
+	c.leaving, c.owes = true, nil
+	c.unblock()
 }
 
 // uses notes a database that replies of this round may tell of.
 func (c *conn) uses(d *db.DB) {
 	switch {
+	case c.away:
+		if !slices.ContainsFunc(c.owes, func(m mark) bool { return m.db == d }) {
+			c.owes = append(c.owes, mark{db: d})
+		}
+		c.l.owing = append(c.l.owing, c)
 	case c.used[0] == nil || c.used[0] == d:
 		c.used[0] = d
 	case c.used[1] == nil || c.used[1] == d:
@@ -238,9 +329,10 @@ func (c *conn) flush() {
 		c.close()
 		return
 	}
-	for !c.closed && c.sent < len(c.out) {
+	for from := c.sent; !c.closed && c.sent < len(c.out); {
 		n, errno := sysWrite(c.fd, c.out[c.sent:])
 		if errno == syscall.EAGAIN {
+			c.settleMemory(c.sent > from)
 			if over := len(c.out) - c.sent - outClose; over > 0 && c.subs.count() > 0 || over > c.parser.limit.bulk {
 				c.close()
 			}
@@ -254,11 +346,12 @@ func (c *conn) flush() {
 			c.sent += n
 		}
 	}
-	paused := len(c.out) > outPause
+	paused := len(c.out) > outPause || c.mem.paused
 	c.sent = 0
 	if c.out = c.out[:0]; cap(c.out) > readSize {
 		c.out = nil
 	}
+	c.settleMemory(true)
 	if c.leaving {
 		c.close()
 	} else if paused || c.long.going != nil || len(c.parser.rest) > 0 && c.parser.pos == 0 {
@@ -276,6 +369,7 @@ func (c *conn) close() {
 	c.unsubscribe()
 	c.leaveFar()
 	c.endTransfers()
+	c.releaseMemory()
 	delete(c.l.conns, c.fd)
 	unix.Close(c.fd) // which takes it off epoll
 	c.l.s.closed(c)
@@ -284,28 +378,42 @@ func (c *conn) close() {
 // leaveFor lets a goroutine work for the connection; what it returns runs in the
 // loop, to reply.
 func (c *conn) leaveFor(work func() func()) {
+	var marks []mark
 	if c.in { // replies to what was before may leave
 		c.l.leave()
 		c.in = false
 		c.l.round.conns = slices.DeleteFunc(c.l.round.conns, func(o *conn) bool { return o == c })
+		marks = c.l.round.marksOf(c)
 	}
 	c.away = true
-	marks := append([]mark(nil), c.l.round.marks...)
+	base := c.base
 	c.l.wg.Go(func() {
+		var then func()
 		err := wait(marks)
-		then := work()
+		if err == nil {
+			then = work()
+		}
 		c.l.post(func() {
-			c.away = false
-			if c.closed {
+			if c.away = false; c.closed {
 				return
 			}
 			if err != nil {
-				c.err(err)
-				c.leave()
+				c.retract(base, err)
+				c.settled()
+				c.join()
 				return
 			}
 			defer c.survive()
-			then()
+			c.settled()
+			c.comeBack()
+			c.join() // first, for what follows is taken back if the round fails
+			from, far := len(c.out), c.far != nil
+			if then(); c.silent && !far {
+				c.out = c.out[:from]
+			}
+			if c.in && c.used[0] == nil { // the work is done and its reply stands
+				c.base = len(c.out)
+			}
 			c.sendFar()
 			c.join()
 			c.goOn()

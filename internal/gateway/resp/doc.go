@@ -22,11 +22,15 @@
 //
 // # Invariants
 //
-//	C1  No reply leaves before everything that it can have seen is durable.
-//	C2  Connections, subscriptions and blocked clients are used by the loop only.
+//	Q1  No reply leaves before everything that it can have seen is durable.
+//	    If that fails, the replies are taken back and the connection ends.
+//	Q2  Connections, subscriptions and blocked clients are used by the loop only.
 //	    Others send it functions (loop.post).
-//	C3  A connection that is away reads and writes nothing.
-//	C4  Memory grows with what a client sent, never with what it announced.
+//	Q3  A connection that is away reads and writes nothing.
+//	Q4  Memory grows with what a client sent, never with what it announced, and within
+//	    the server's budget (memory.go).
+//	Q5  OOM means that nothing was changed (space.go).
+//	Q6  An EXEC changes one database, in one unit, or is refused (exec.go).
 //
 // # What it does not do
 //

@@ -253,6 +253,7 @@ func (c *conn) transfer(tx *db.Tx, from, to []byte, name string, replace, away b
 		return
 	}
 	expire, _ := tx.Expires(db.None, from)
+	version := tx.Version(db.None, from)
 	store := func(tx *db.Tx, split bool) bool {
 		if !replace && tx.Exists(db.None, to) {
 			return false
@@ -287,10 +288,18 @@ func (c *conn) transfer(tx *db.Tx, from, to []byte, name string, replace, away b
 			err = atoll.ErrDenied
 		}
 		if err == nil {
+			err = o.DB.Admit(ctx, int64(len(p)))
+		}
+		if err == nil {
 			err = o.DB.Update(ctx, func(tx *db.Tx) error { done = store(tx, o.DB.Split()); return nil })
 		}
 		if err == nil && done && away { // it is there twice for a moment, but never lost
-			err = source.Update(ctx, func(tx *db.Tx) error { tx.Del(db.None, from); return nil })
+			err = source.Update(ctx, func(tx *db.Tx) error {
+				if tx.Version(db.None, from) == version { // else what others have written stays
+					tx.Del(db.None, from)
+				}
+				return nil
+			})
 		}
 		s.hand(user, name, o)
 		return func() {

@@ -1,6 +1,10 @@
 package resp
 
-import "time"
+import (
+	"time"
+
+	"github.com/atollstore/atoll/internal/budget"
+)
 
 // Idle does what the server would if nothing happened for long.
 func (s *Server) Idle() {
@@ -9,3 +13,50 @@ func (s *Server) Idle() {
 		<-done
 	}
 }
+
+// EndWaits ends all waits for memory as their deadline would.
+func (s *Server) EndWaits() {
+	s.l.post(func() {
+		for _, c := range s.l.conns {
+			if c.mem.stop != nil {
+				c.mem.stop()
+			}
+		}
+	})
+}
+
+// Pressure acts as if requests had waited for a share for another second.
+func (s *Server) Pressure(share *budget.Share) {
+	s.l.post(func() {
+		for _, c := range s.l.conns {
+			c.mem.looked = time.Time{}
+		}
+		s.l.evictStalled(share)
+	})
+}
+
+// eachConn calls fn in the loop for every connection, and waits for that.
+func (s *Server) eachConn(fn func(*conn)) {
+	done := make(chan struct{})
+	if s.l.post(func() {
+		defer close(done)
+		for _, c := range s.l.conns {
+			fn(c)
+		}
+	}) {
+		<-done
+	}
+}
+
+// RequestBuffers returns the capacity of all buffers for requests.
+func (s *Server) RequestBuffers() (n int) {
+	s.eachConn(func(c *conn) {
+		if n += cap(c.parser.rest); c.far != nil {
+			n += cap(c.far.request)
+		}
+	})
+	return n
+}
+
+// Progress acts as if every client had just taken some of its replies.
+func (s *Server) Progress() { s.eachConn(func(c *conn) { c.mem.idle = 0 }) }

@@ -27,7 +27,7 @@ import (
 
 // Elsewhere is what Options.Open fails with when another server has the database open.
 type Elsewhere struct {
-	// Connect makes a connection that the other server's Serve accepts as a *tls.Conn.
+	// Connect makes a connection that the other server's ServePeers accepts as a *tls.Conn.
 	Connect func(ctx context.Context) (net.Conn, error)
 }
 
@@ -44,6 +44,9 @@ const (
 	// and farPauseMax between later ones.
 	farPause    = 20 * time.Millisecond
 	farPauseMax = 200 * time.Millisecond
+	// keptRequestBytes is the largest buffer that a session keeps between requests, without a
+	// claim. One read of pipelined commands fits.
+	keptRequestBytes = 2 * readSize
 	// movedOn is how a command for another server is answered when the database is not
 	// there any more. Neither it nor what came after it was done, and the session ends.
 	movedOn = "MOVEDON the database is not here any more"
@@ -62,9 +65,12 @@ type far struct {
 	nc net.Conn
 	r  *bufio.Reader
 
+	writing sync.WaitGroup // for request, which may outlast a call of ask
+
 	request  []byte
 	starts   []int  // where each command begins in request; each leads to a reply
 	skip     int    // of the replies, those at the beginning that nobody wants
+	answered int    // commands whose replies were passed on while those of others are still to come
 	multi    *multi // the transaction with which request begins, up to EXEC; nil if with none
 	watched  bool   // keys were watched for it there
 	mute     bool
@@ -202,12 +208,19 @@ func (c *conn) sendFar() {
 	if f == nil || len(f.starts) == 0 || c.away || c.closed || c.leaving {
 		return
 	}
+	if f.answered > 0 && len(c.out) > 0 { // the client takes these replies first
+		return
+	}
+	if f.blocking {
+		c.settleBeforeBlocking()
+	}
 	c.leaveFor(func() func() {
-		if f.over() { // nothing was sent
+		if f.answered == 0 && f.over() { // nothing was sent
 			return func() { c.takeBack(f, 0) }
 		}
-		out, done, err := f.ask()
+		out, done, more, err := f.ask()
 		return func() {
+			f.answered = 0
 			if !f.mute {
 				c.out = append(c.out, out...)
 			}
@@ -215,10 +228,15 @@ func (c *conn) sendFar() {
 			case err != nil:
 				c.err(fmt.Errorf("it is not known whether this was done: %w", err))
 				c.leave()
+			case more:
+				f.answered = done
 			case done < len(f.starts): // it has moved on
 				c.takeBack(f, done)
 			default:
 				f.request, f.starts, f.skip, f.blocking, f.multi = f.request[:0], f.starts[:0], 0, false, nil
+				if cap(f.request) > keptRequestBytes {
+					f.request, f.starts = nil, nil
+				}
 			}
 		}
 	})
@@ -270,15 +288,26 @@ func (f *far) over() (over bool) {
 
 // ask sends what has gathered and returns the replies, on an error those that came. done is
 // how many commands were carried out: not all when the database is not there any more.
-func (f *far) ask() (out []byte, done int, err error) {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	wg.Go(func() { // at the same time, as the other side may want its replies to be taken first
-		if _, err := f.nc.Write(f.request); err != nil {
-			_ = f.nc.Close() // which the reader notices
+//
+// It stops early, with more set, when the replies exceed outPause. The next call goes on
+// from f.answered.
+func (f *far) ask() (out []byte, done int, more bool, err error) {
+	defer func() {
+		if !more {
+			f.writing.Wait()
 		}
-	})
-	for i := range f.starts {
+	}()
+	if f.answered == 0 {
+		f.writing.Go(func() { // at the same time, as the other side may want its replies to be taken first
+			if _, err := f.nc.Write(f.request); err != nil {
+				_ = f.nc.Close() // which the reader notices
+			}
+		})
+	}
+	for i := f.answered; i < len(f.starts); i++ {
+		if i > f.skip && len(out) > outPause {
+			return out, i, true, nil
+		}
 		if i == f.skip {
 			out = out[:0]
 		}
@@ -289,14 +318,14 @@ func (f *far) ask() (out []byte, done int, err error) {
 		}
 		if out, err = appendReply(out, f.r); err != nil {
 			_ = f.nc.Close()
-			return out[:n], i, fmt.Errorf("the server that has the database open: %v: %w", err, atoll.ErrUnreachable)
+			return out[:n], i, false, fmt.Errorf("the server that has the database open: %v: %w", err, atoll.ErrUnreachable)
 		}
 		if bytes.HasPrefix(out[from:], []byte("-"+movedOn)) {
 			_ = f.nc.Close()
-			return out[:n], i, nil
+			return out[:n], i, false, nil
 		}
 	}
-	return out, len(f.starts), nil
+	return out, len(f.starts), false, nil
 }
 
 // appendReply appends the next reply as it is.
@@ -341,7 +370,7 @@ func (e *Elsewhere) flush(ctx context.Context, g guest) error {
 	defer f.nc.Close()
 	defer context.AfterFunc(ctx, func() { _ = f.nc.Close() })()
 	f.add([][]byte{[]byte("FLUSHDB")})
-	out, done, err := f.ask()
+	out, done, _, err := f.ask()
 	if err == nil && done == 0 {
 		return fmt.Errorf("clear a database: %w", atoll.ErrFenced)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-// Too many keys to remove one by one are refused in transactions and scripts, and no matter to FLUSHALL.
+// Too many keys to remove one by one are flushed in transactions and scripts too, as a part of these.
 func TestFlushLarge(t *testing.T) {
 	addr, s := start(t, resp.Options{})
 	c := dial(t, addr)
@@ -24,14 +24,13 @@ func TestFlushLarge(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.want("+OK", "MULTI")
-	c.want("+QUEUED", "FLUSHDB")
-	for _, reply := range []string{c.do("EXEC"), c.do("EVAL", "return redis.call('flushdb')", "0")} {
-		if !strings.Contains(reply, "-ERR remove 100001 keys in a transaction or script") {
-			t.Errorf("FLUSHDB as a part of more: %s", reply)
-		}
+	c.want("+OK", "CONFIG", "SET", "lua-time-limit", "20")
+	if reply := c.do("EVAL", "redis.call('flushdb') while true do end", "0"); !strings.Contains(reply, "nothing of it was done") {
+		t.Errorf("a script without end: %s", reply)
 	}
 	c.want(":100001", "DBSIZE")
-	c.want("+OK", "FLUSHALL")
-	c.want(":0", "DBSIZE")
+	c.want(":1", "EXISTS", "7")
+	c.wantExec("[+OK +OK :0 [] :1 [l]]", "SET a 1", "FLUSHDB", "EXISTS a 7", "KEYS *", "RPUSH l x", "KEYS *")
+	c.want("[l]", "KEYS", "*")
+	c.want(":0", "EXISTS", "a", "7")
 }

@@ -1,6 +1,7 @@
 package resp
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -41,6 +42,12 @@ type loop struct {
 
 	at *db.DB // whose turn the loop has, if any
 	tx *db.Tx
+	// beside are the turns of more databases, while an EXEC runs.
+	beside []heldTurn
+	// owing are connections that are away and were told of a database in this round.
+	owing []*conn
+	// sources are the databases that the message being published may tell of.
+	sources [2]*db.DB
 
 	blocked map[*db.DB]*waiting
 	reads   chan func() // to free readers, who end when it is closed
@@ -68,6 +75,32 @@ type round struct {
 type mark struct {
 	db *db.DB
 	m  db.Mark
+}
+
+type heldTurn struct {
+	db *db.DB
+	tx *db.Tx
+}
+
+// note makes the round wait for a mark.
+func (r *round) note(m mark) {
+	for i := range r.marks {
+		if r.marks[i].db == m.db {
+			r.marks[i].m = max(r.marks[i].m, m.m)
+			return
+		}
+	}
+	r.marks = append(r.marks, m)
+}
+
+// marksOf returns the marks that a connection's replies wait for.
+func (r *round) marksOf(c *conn) (marks []mark) {
+	for _, m := range r.marks {
+		if c.hasUsed(m.db) {
+			marks = append(marks, m)
+		}
+	}
+	return marks
 }
 
 func newLoop(s *Server) (*loop, error) {
@@ -231,18 +264,8 @@ func (l *loop) end() {
 	unix.Close(l.epoll)
 }
 
-// turn returns the Tx for the next command on a database.
-func (l *loop) turn(d *db.DB) *db.Tx {
-	if l.at == d {
-		l.tx.Unit()
-		return l.tx
-	}
-	l.leave()
-	l.at, l.tx = d, d.Enter()
-	return l.tx
-}
-
-// tryTurn is turn, but returns nil if the database's turn is not free, or was the last.
+// tryTurn returns the Tx for the next command on a database; nil if the database's turn is
+// not free, or it has failed or was closed.
 func (l *loop) tryTurn(d *db.DB) *db.Tx {
 	if l.at != d {
 		l.leave()
@@ -255,11 +278,15 @@ func (l *loop) tryTurn(d *db.DB) *db.Tx {
 		}
 		return l.tx
 	}
+	if d.Err() != nil {
+		l.leave()
+		return nil
+	}
 	l.tx.Unit()
 	return l.tx
 }
 
-// enter is turn for a database that may just have been closed: false if it was.
+// enter waits for the turn of a database that may just have been closed: false if it was.
 func (l *loop) enter(d *db.DB) bool {
 	if l.at == d {
 		l.tx.Unit()
@@ -277,19 +304,45 @@ func (l *loop) enter(d *db.DB) bool {
 
 // leave ends the turn, if there is one, and notes what the round's replies wait for.
 func (l *loop) leave() {
-	if l.at == nil {
-		return
+	l.leaveBeside()
+	if l.at != nil {
+		l.round.note(mark{l.at, l.tx.Leave()})
+		l.at, l.tx = nil, nil
 	}
-	d := l.at
-	m := l.tx.Leave()
-	l.at, l.tx = nil, nil
-	for i := range l.round.marks {
-		if l.round.marks[i].db == d {
-			l.round.marks[i].m = m
-			return
+}
+
+func (l *loop) leaveBeside() {
+	for _, h := range l.beside {
+		l.round.note(mark{h.db, h.tx.Leave()})
+	}
+	l.beside = nil
+}
+
+// spoil gives up the units under way after a panic. It returns the error of one of their
+// databases that had failed before, if there is one.
+func (l *loop) spoil() (failure error) {
+	for _, h := range append(l.beside, heldTurn{l.at, l.tx}) {
+		if h.db != nil {
+			failure = cmp.Or(failure, h.db.Err())
+			h.tx.Spoil()
 		}
 	}
-	l.round.marks = append(l.round.marks, mark{d, m})
+	l.leave()
+	return failure
+}
+
+// noteOwed tells connections that are away which marks of the round they have to wait for.
+func (l *loop) noteOwed() {
+	for _, c := range l.owing {
+		for i, owed := range c.owes {
+			for _, m := range l.round.marks {
+				if m.db == owed.db {
+					c.owes[i].m = max(owed.m, m.m)
+				}
+			}
+		}
+	}
+	l.owing = nil
 }
 
 // finish ends the round: its replies leave when they may. It returns false when
@@ -297,6 +350,7 @@ func (l *loop) leave() {
 func (l *loop) finish() bool {
 	l.serveBlocked()
 	l.leave()
+	l.noteOwed()
 	r := l.round
 	if len(r.conns) == 0 {
 		r.marks = r.marks[:0]
@@ -343,10 +397,15 @@ func (l *loop) part() {
 	if id == 0 || !l.leading.CompareAndSwap(id, 0) {
 		return
 	}
-	for _, c := range l.round.conns {
-		c.away = true
-	}
+	var free round // those that have not used the database need not wait for it
+	l.round.conns = slices.DeleteFunc(l.round.conns, func(c *conn) bool {
+		if c.away = c.used[0] != nil; !c.away {
+			free.conns = append(free.conns, c)
+		}
+		return !c.away
+	})
 	l.round = &round{}
+	l.reply(&free)
 	l.wg.Go(l.lead)
 }
 
@@ -354,11 +413,11 @@ func (l *loop) part() {
 // another: each connection that has to wait does so for what it used.
 func (l *loop) finishApart(r *round, open []mark) {
 	l.round = &round{}
-	groups := make(map[*db.DB]*round)
+	groups := make(map[any]*round) // by database, or by connection if it has used several
 	for _, c := range r.conns {
 		var need []mark
 		for _, m := range open {
-			if c.used[0] == m.db || c.used[1] == m.db || c.usedMore {
+			if c.hasUsed(m.db) {
 				need = append(need, m)
 			}
 		}
@@ -366,14 +425,17 @@ func (l *loop) finishApart(r *round, open []mark) {
 			l.reply(&round{conns: []*conn{c}})
 			continue
 		}
-		g := groups[need[0].db]
+		var key any = c
+		if len(need) == 1 {
+			key = need[0].db
+		}
+		g := groups[key]
 		if g == nil {
-			g = &round{}
-			groups[need[0].db] = g
+			g = &round{marks: need}
+			groups[key] = g
 		}
 		c.away = true
 		g.conns = append(g.conns, c)
-		g.marks = append(g.marks, need...)
 	}
 	for _, g := range groups {
 		l.wg.Go(func() {
@@ -399,10 +461,19 @@ func (l *loop) back(r *round, err error) {
 	if err != nil {
 		r.fail(err)
 	}
+	r.conns = slices.DeleteFunc(r.conns, func(c *conn) bool {
+		if len(c.owes) == 0 {
+			return false
+		}
+		c.sendDurable()
+		c.comeBack() // its other replies leave with the present round
+		l.again = append(l.again, c)
+		return true
+	})
 	l.reply(r)
 	for _, c := range r.conns {
 		if c.away && !c.closed {
-			c.away = false
+			c.comeBack() // the commands of those before it may have served it
 			c.goOn()
 		}
 	}
@@ -411,12 +482,9 @@ func (l *loop) back(r *round, err error) {
 // fail takes back the replies of a round of which nobody knows what lasts.
 func (r *round) fail(err error) {
 	for _, c := range r.conns {
-		if c.used[0] == nil {
-			continue // it has only talked to the server
+		if c.used[0] != nil { // else it has only talked to the server
+			c.retract(c.base, err)
 		}
-		c.out = c.out[:c.base]
-		c.err(fmt.Errorf("it is not known whether this was done: %w", err))
-		c.leaving = true
 	}
 }
 
@@ -424,7 +492,7 @@ func (r *round) fail(err error) {
 func (l *loop) reply(r *round) {
 	for _, c := range r.conns {
 		c.in = false
-		c.used, c.usedMore = [2]*db.DB{}, false
+		c.settled()
 		c.endDraft()
 		c.flush()
 	}

@@ -64,9 +64,9 @@ func (s *shelf) put(name string, d *db.DB) {
 	s.dbs[name] = d
 }
 
-// start serves a shelf on loopback, and on more listeners, until the test ends, which then
+// start serves a shelf on loopback, and to other servers on peers, until the test ends, which then
 // checks that all databases are consistent and were given back.
-func start(t testing.TB, o resp.Options, more ...net.Listener) (addr string, s *shelf) {
+func start(t testing.TB, o resp.Options, peers ...net.Listener) (addr string, s *shelf) {
 	t.Helper()
 	s = &shelf{t: t, dbs: make(map[string]*db.DB)}
 	if o.Open == nil {
@@ -81,16 +81,16 @@ func start(t testing.TB, o resp.Options, more ...net.Listener) (addr string, s *
 	if err != nil {
 		t.Fatal(err)
 	}
-	more = append(more, ln)
-	done := make(chan error, len(more))
-	for _, ln := range more {
-		go func() { done <- srv.Serve(ln, nil) }()
+	done := make(chan error, 1+len(peers))
+	go func() { done <- srv.Serve(ln) }()
+	for _, ln := range peers {
+		go func() { done <- srv.ServePeers(ln) }()
 	}
 	t.Cleanup(func() {
 		if err := srv.Close(); err != nil {
 			t.Error(err)
 		}
-		for range more {
+		for range cap(done) {
 			if err := <-done; err != nil {
 				t.Error(err)
 			}

@@ -21,6 +21,9 @@ type multi struct {
 	bytes   int
 	bad     bool // a command was refused
 	running bool
+	opened  []string // the databases that were opened for it
+	grew    bool     // a command has run that needs space
+	abort   error    // why what has run of it is to be taken back
 }
 
 type queued struct {
@@ -110,83 +113,7 @@ func (c *conn) exec(_ *db.Tx, a [][]byte) {
 		c.execFar()
 		return
 	}
-	var need flags
-	for _, q := range m.list {
-		need |= q.cmd.flags & (read | write)
-	}
-	if need != 0 && !c.use(need, func() { c.exec(nil, a) }, nil) {
-		if !c.away {
-			c.multi, c.watched = nil, nil
-		}
-		return
-	}
-	if !c.openSelected(func() { c.exec(nil, a) }) {
-		return
-	}
-	if need != 0 && c.l.tryTurn(c.db.DB) == nil {
-		c.awaitTurn(c.db.DB, func() { c.exec(nil, a) })
-		return
-	}
-	defer func() { c.multi, c.watched = nil, nil }()
-	for _, w := range c.watched {
-		if w.db == nil || w.db.Err() != nil || c.l.turn(w.db).Version(db.None, []byte(w.key)) != w.version {
-			if w.db != nil {
-				c.uses(w.db)
-			}
-			c.nullArray()
-			return
-		}
-	}
-	m.running = true
-	c.array(len(m.list))
-	for _, q := range m.list {
-		var tx *db.Tx
-		if q.cmd.flags&(read|write) != 0 {
-			if !c.use(q.cmd.flags&write, nil, nil) {
-				continue
-			}
-			if c.full(q.cmd) {
-				continue
-			}
-			d := c.db.DB
-			if c.l.at != d || need != 0 {
-				c.l.turn(d).Together() // one unit from here on
-				need = 0
-			}
-			tx = c.l.tx
-			tx.Next()
-			c.uses(d)
-			if c.l.s.events != "" {
-				c.listen(tx, d)
-			}
-		}
-		c.last = q.cmd.name
-		q.cmd.run(c, tx, q.a)
-	}
-	if c.l.at != nil && c.l.blocked[c.l.at] != nil {
-		c.l.serve(c.l.at)
-	}
-}
-
-// openSelected opens the databases that a transaction selects, as it must not wait
-// while it runs. It returns false if it goes on later.
-func (c *conn) openSelected(again func()) bool {
-	s := c.l.s
-	for _, q := range c.multi.list {
-		if q.cmd.name != "select" {
-			continue
-		}
-		name, ok := selected(q.a[1])
-		if o := s.known(c.user, name); !ok || o != nil && o.DB != s.empty {
-			continue
-		}
-		c.await(name, true, again, func(err error) {
-			c.multi, c.watched = nil, nil
-			c.err(err)
-		})
-		return false
-	}
-	return true
+	c.execHere(func() { c.exec(nil, a) })
 }
 
 // wanted is what a blocked client waits for.
@@ -234,9 +161,7 @@ func (c *conn) blockFor(tx *db.Tx, a, keys [][]byte, wait time.Duration, at int,
 		c.leave()
 		return
 	}
-	for i := range a { // keys are among them
-		a[i] = bytes.Clone(a[i])
-	}
+	cloneAll(a)         // keys are among them
 	c.parser.args = nil // they are ours now
 	w := &wanted{db: c.db.DB, kind: kind, try: try, none: none}
 	end := time.Now().Add(wait)
@@ -370,9 +295,11 @@ func (l *loop) serve(d *db.DB) {
 		if len(events) == 0 && !lost {
 			return
 		}
+		l.sources[0] = d
 		for as := range on.users {
 			l.s.keyspace(as, events)
 		}
+		l.sources[0] = nil
 		if lost {
 			for key := range on.clients {
 				events = append(events, db.Event{Key: key})
@@ -395,6 +322,7 @@ func (l *loop) serve(d *db.DB) {
 					continue
 				}
 				c.uses(d)
+				c.wrote = true
 				c.muted(from)
 				c.unblock()
 				l.again = append(l.again, c)

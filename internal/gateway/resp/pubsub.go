@@ -132,6 +132,10 @@ func (c *conn) unsubscribe() {
 }
 
 func (c *conn) publish(_ *db.Tx, a [][]byte) {
+	if c.multi != nil { // of a transaction or script, which may yet be lost
+		c.l.sources = c.used
+		defer func() { c.l.sources = [2]*db.DB{} }()
+	}
 	if is(a[0], "spublish") {
 		c.int(c.l.s.hub(c.user).send(shardChannel, "smessage", string(a[1]), a[2]))
 		return
@@ -192,9 +196,13 @@ func (c *conn) hear() bool {
 		c.close()
 		return false
 	}
-	if !c.in && !c.away {
-		c.join()
-	} else if c.away { // its replies leave later, and this with them
+	c.join()
+	for _, d := range c.l.sources {
+		if d != nil {
+			c.uses(d)
+		}
+	}
+	if c.away { // its replies leave later, and this with them
 		c.l.again = append(c.l.again, c)
 	}
 	return true

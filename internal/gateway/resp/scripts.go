@@ -2,17 +2,20 @@ package resp
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha1" //nolint:gosec // the name that Redis gives scripts
 	"errors"
 	"fmt"
 	"runtime/metrics"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	lua "github.com/yuin/gopher-lua"
 
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
@@ -55,6 +58,8 @@ type scripts struct {
 	c        *conn // runs its commands
 	tx       *db.Tx
 	readOnly bool
+	grew     bool     // it has run a command that needs space
+	began    bool     // something may have changed, so a lack of space takes all back
 	loading  *library // that is being read: no commands then
 	fault    any      // what a command panicked with
 }
@@ -203,21 +208,29 @@ func (c *conn) keysOf(keys int64, a [][]byte) bool {
 	return false
 }
 
-// runScript runs a script of which nothing stays when it ran into a limit.
+// runScript runs a script of which nothing stays when it ran into a limit, or when what it
+// has added does not fit. In a transaction that holds for the whole transaction.
 func (c *conn) runScript(tx *db.Tx, run func() error) {
 	r := &c.l.s.scripts
 	from := len(c.out)
 	var err error
-	if c.multi != nil || r.readOnly {
-		if err = run(); err != nil && !r.readOnly {
-			tx.Spoil() // a transaction is not to be cut in the middle
-		}
-	} else {
-		err = tx.Whole(run)
+	switch r.grew, r.began = false, c.multi != nil; {
+	case r.readOnly:
+		err = run()
+	case c.multi != nil:
+		err = run()
+		c.multi.abort, c.multi.grew = err, c.multi.grew || r.grew
+	default:
+		err = tx.Whole(func() error {
+			if err := run(); err != nil || !r.grew {
+				return err
+			}
+			return fits(tx)
+		})
 	}
 	if err != nil {
 		c.out = c.out[:from]
-		c.fail("ERR " + err.Error())
+		c.err(err)
 	}
 }
 
@@ -253,9 +266,9 @@ func (r *scripts) protected(c *conn, tx *db.Tx, push func(*lua.LState) int) (v l
 	defer cancel()
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	defer watchMemory(stop)()
+	defer watchMemory(stop, c.mem.share)()
 	r.tx, r.fault = tx, nil
-	r.c = &conn{l: c.l, fd: -1, in: true, db: c.db, dbName: c.dbName, user: c.user, known: true, proto: 2, multi: &multi{running: true}, parser: parser{limit: c.parser.limit}}
+	r.c = &conn{l: c.l, fd: -1, in: true, used: [2]*db.DB{c.db.DB}, db: c.db, dbName: c.dbName, user: c.user, known: true, proto: 2, multi: &multi{running: true}, parser: parser{limit: c.parser.limit}}
 	l.SetContext(ctx)
 	v = lua.LNil
 	if failed = l.PCall(push(l), 1, nil); failed == nil {
@@ -276,26 +289,41 @@ func (r *scripts) protected(c *conn, tx *db.Tx, push func(*lua.LState) int) (v l
 	return v, resp3, failed, nil
 }
 
-// watchMemory stops a script that runs for a while and uses much memory. What it returns
-// ends the watch.
-func watchMemory(stop context.CancelCauseFunc) func() {
-	var first atomic.Uint64
-	var timer atomic.Pointer[time.Timer]
-	look := func() {
+// watchMemory stops a script that runs for a while and uses much memory. Until then what it uses
+// counts in share, so that caches give way; it cannot wait. What it returns ends the watch.
+func watchMemory(stop context.CancelCauseFunc, share *budget.Share) func() {
+	var w struct {
+		sync.Mutex
+		first uint64
+		claim budget.Claim
+		timer *time.Timer // nil when the watch has ended
+	}
+	w.Lock()
+	defer w.Unlock()
+	w.claim = share.Claim()
+	w.timer = time.AfterFunc(scriptWatch, func() {
 		m := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
 		metrics.Read(m)
 		used := m[0].Value.Uint64()
-		if !first.CompareAndSwap(0, used) && used > first.Load()+scriptMemory {
+		w.Lock()
+		defer w.Unlock()
+		w.first = cmp.Or(w.first, used)
+		switch grown := int64(used - w.first); {
+		case w.timer == nil:
+		case grown > scriptMemory:
 			stop(fmt.Errorf("the script used more than %d MB and was stopped; nothing of it was done", scriptMemory>>20))
-			return
+		default:
+			w.claim.Set(max(grown, 0))
+			w.timer.Reset(scriptWatch)
 		}
-		if t := timer.Load(); t != nil {
-			t.Reset(scriptWatch)
-		}
+	})
+	return func() {
+		w.Lock()
+		defer w.Unlock()
+		w.timer.Stop()
+		w.timer = nil
+		w.claim.Release()
 	}
-	t := time.AfterFunc(scriptWatch, look)
-	timer.Store(t)
-	return func() { timer.Store(nil); t.Stop() }
 }
 
 // scriptError words an error of a script as Redis does.
@@ -371,7 +399,10 @@ func (r *scripts) command(l *lua.LState) lua.LValue {
 	}
 	c := r.c
 	c.out, c.cut, c.last = c.out[:0], false, cmd.name
-	if !c.full(cmd) {
+	if need := cmd.demand(a); need != reads && !c.db.DB.Prepared() || need >= grows && !r.began && c.db.DB.Full() {
+		c.err(atoll.ErrNoSpace) // which redis.pcall can catch
+	} else {
+		r.grew, r.began = r.grew || need >= grows, r.began || need != reads
 		r.tx.Next()
 		r.execute(cmd, a)
 	}

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
@@ -47,7 +48,9 @@ type Options struct {
 	Version string
 	// MaxClients limits connections; 0 is 10000.
 	MaxClients int
-	Log        *slog.Logger
+	// Memory bounds the requests and replies of all connections together. It may be nil.
+	Memory *budget.Pool
+	Log    *slog.Logger
 }
 
 // Server answers clients of Redis.
@@ -109,16 +112,25 @@ func New(o Options) (*Server, error) {
 	if s.l, err = newLoop(s); err != nil {
 		return nil, errors.Join(err, s.empty.Close(context.Background()))
 	}
+	for _, name := range []budget.Name{budget.Redis, budget.RedisForwarded} {
+		share := o.Memory.Share(name)
+		share.OnPressure(func() { s.l.post(func() { s.l.evictStalled(share) }) })
+	}
 	return s, nil
 }
 
 // acceptAgain is how long to wait after a client could not be accepted.
 const acceptAgain = 20 * time.Millisecond
 
-// Serve accepts clients until the server or the listener is closed. With a
-// configuration they speak TLS. A connection that is a *tls.Conn already is that of
-// another server, which is trusted to say for whom it speaks (Elsewhere).
-func (s *Server) Serve(ln net.Listener, conf *tls.Config) error {
+// Serve accepts clients until the server or the listener is closed. A connection is a socket of
+// the kernel or a *tls.Conn.
+func (s *Server) Serve(ln net.Listener) error { return s.serve(ln, false) }
+
+// ServePeers is Serve for other servers, which are trusted to say for whom they speak
+// (Elsewhere). Each connection is a *tls.Conn.
+func (s *Server) ServePeers(ln net.Listener) error { return s.serve(ln, true) }
+
+func (s *Server) serve(ln net.Listener, relayed bool) error {
 	s.mu.Lock()
 	if s.mu.closed {
 		s.mu.Unlock()
@@ -145,9 +157,7 @@ func (s *Server) Serve(ln net.Listener, conf *tls.Config) error {
 			continue
 		}
 		if tc, ok := nc.(*tls.Conn); ok {
-			s.serveTLS(tc, true)
-		} else if conf != nil {
-			s.serveTLS(tls.Server(nc, conf), false)
+			s.serveTLS(tc, relayed)
 		} else if err := s.add(nc, nc, nil); err != nil {
 			s.log.Debug("client refused", "err", err)
 		}
@@ -184,9 +194,12 @@ func (s *Server) add(nc net.Conn, peer net.Conn, g *guest) error {
 	c := &conn{l: s.l, fd: fd, age: int32(id), id: id, peer: address(peer.RemoteAddr()), at: address(peer.LocalAddr()),
 		born: time.Now(), proto: 2, dbName: "db0"}
 	c.logout()
+	c.mem.share, c.mem.out = s.o.Memory.Share(budget.Redis), uncountedBytes
 	if g != nil {
+		c.mem.share = s.o.Memory.Share(budget.RedisForwarded)
 		c.user, c.dbName, c.proto, c.known, c.admin, c.relayed = g.User, g.DB, g.Proto, true, false, true
 	}
+	c.mem.claim = c.mem.share.Claim()
 	s.total.Add(1)
 	full := s.count.Add(1) > int64(s.o.MaxClients)
 	if !s.l.post(func() { s.l.add(c, full) }) {
@@ -200,10 +213,17 @@ func (s *Server) add(nc net.Conn, peer net.Conn, g *guest) error {
 func (l *loop) add(c *conn, full bool) {
 	l.conns[c.fd] = c
 	c.limits()
-	if full {
+	if full && !l.dropAnonymous(c) {
 		c.fail("ERR max number of clients reached")
 		c.leave()
 		return
+	}
+	if !c.relayed { // another server may reconnect for a client that it serves already
+		if err := l.s.o.Memory.Admit(); err != nil {
+			c.fail("OOM " + err.Error())
+			c.leave()
+			return
+		}
 	}
 	e := &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLOUT | unix.EPOLLRDHUP | unix.EPOLLET, Fd: int32(c.fd), Pad: c.age}
 	if err := unix.EpollCtl(l.epoll, unix.EPOLL_CTL_ADD, c.fd, e); err != nil {
@@ -213,6 +233,21 @@ func (l *loop) add(c *conn, full bool) {
 	}
 	c.more = true
 	c.goOn()
+}
+
+// dropAnonymous closes the oldest connection that has not logged in, other than keep, and reports
+// whether there was one. So clients without a password cannot keep users out.
+func (l *loop) dropAnonymous(keep *conn) bool {
+	var oldest *conn
+	for _, c := range l.conns {
+		if c != keep && !c.known && !c.in && !c.away && (oldest == nil || c.id < oldest.id) {
+			oldest = c
+		}
+	}
+	if oldest != nil {
+		oldest.close() // without a reply, which it need not take
+	}
+	return oldest != nil
 }
 
 func (s *Server) closed(*conn) { s.count.Add(-1) }

@@ -16,7 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/gateway/resp"
 )
 
-var suiteTable = flag.Bool("suite-table", false, "write the results of Redis's suite into docs/redis.md")
+var suiteTable = flag.Bool("suite-table", false, "write the results of Redis's suite into docs/reference/compatibility.md")
 
 // suite lists the units of Redis 7.0.15's own tests, with how many are right on
 // Redis itself in this profile and how many here, and the tests that are left out, with the reason.
@@ -125,7 +125,7 @@ func TestSuiteTable(t *testing.T) {
 		fmt.Fprintf(&table, "| %s | %d | %d | %s |\n", s.unit, s.redis, s.here, strings.Join(reasons, "; "))
 	}
 	fmt.Fprintf(&table, "| all | %d | %d | |\n", total, right)
-	const path = "../../../docs/redis.md"
+	const path = "../../../docs/reference/compatibility.md"
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

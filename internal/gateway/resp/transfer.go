@@ -19,11 +19,12 @@ const (
 
 // transfer is what a connection has of long values.
 type transfer struct {
-	going  *db.Reader // the rest of the last reply
-	coming *db.Draft  // what was taken out of the request that is not complete
-	came   *db.Draft  // the same of the command that runs: it is before its third argument
-	opened bool       // the database was asked for on behalf of the request that is not complete
-	moved  time.Time  // when one of them last went on
+	going    *db.Reader // the rest of the last reply
+	coming   *db.Draft  // what was taken out of the request that is not complete
+	came     *db.Draft  // the same of the command that runs: it is before its third argument
+	opened   bool       // the database was asked for on behalf of the request that is not complete
+	prepared bool       // and to prepare for writing
+	moved    time.Time  // when one of them last went on
 }
 
 // plain reports whether commands run at once and here, and nothing but their replies is sent.
@@ -45,7 +46,10 @@ func (c *conn) sendString(tx *db.Tx, key []byte, from, to int64) {
 
 // sendPart reads and sends more of a reply, if all before has left.
 func (c *conn) sendPart() {
-	if c.away || c.in || c.leaving || len(c.out) > 0 {
+	if c.away || c.in || c.leaving || len(c.out) > 0 || c.mem.stop != nil || c.closed {
+		return
+	}
+	if !c.reserve(partBytes, func(error) { c.close() }) { // the protocol cannot refuse in the middle of a reply
 		return
 	}
 	r := c.long.going
@@ -91,11 +95,16 @@ func (c *conn) takePart() {
 		}
 		return
 	}
-	if !o.Writer || o.DB.Full() {
+	if !o.Writer {
+		return
+	}
+	if !o.DB.Prepared() && !c.long.prepared {
+		c.long.prepared = true
+		c.leaveFor(func() func() { _ = o.DB.Prepare(); return func() {} })
 		return
 	}
 	tx := c.l.tryTurn(o.DB)
-	if tx == nil {
+	if tx == nil || !tx.Admit(int64(n)) {
 		return
 	}
 	if c.long.coming == nil {
@@ -134,7 +143,7 @@ func (c *conn) endDraft() {
 func (c *conn) nextDraft() {
 	c.endDraft()
 	t := &c.long
-	t.came, t.coming, t.opened = t.coming, nil, false
+	t.came, t.coming, t.opened, t.prepared = t.coming, nil, false, false
 }
 
 // endTransfers lets go of all that a closed connection has.

@@ -506,6 +506,9 @@ func (f *diskFile) Size() (int64, error) {
 // Direct reports true: there is no page cache.
 func (f *diskFile) Direct() bool { return true }
 
+// InPlace implements host.File. It believes the caller: a crash loses what was not.
+func (f *diskFile) InPlace(off, n int64) bool { return true }
+
 // Close releases the file.
 func (f *diskFile) Close() error {
 	if f.closed.Swap(true) {

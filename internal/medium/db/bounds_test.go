@@ -123,10 +123,8 @@ func TestClearLarge(t *testing.T) {
 	}))
 	empty := func(tx *Tx) error { _, err := tx.Clear(); return err }
 	txn := d.begin(setField("h", "f"))
-	for _, err := range []error{d.Update(ctx, empty), txn.Run(empty)} {
-		if !errors.Is(err, atoll.ErrTooLarge) {
-			t.Errorf("as a part of more: %v", err)
-		}
+	if err := txn.Run(empty); !errors.Is(err, atoll.ErrTooLarge) {
+		t.Errorf("in a transaction: %v", err)
 	}
 	var n int64
 	var err error

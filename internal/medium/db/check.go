@@ -1,6 +1,7 @@
 package db
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -24,9 +25,11 @@ func (db *DB) Check(ctx context.Context) error {
 		tx.apply(false)
 	}
 	c := checker{db: db, counters: tx.counters, snap: db.index.NewSnapshot()}
+	db.readers.Add(1)
 	tx.Leave()
+	defer db.readers.Done()
 	defer c.snap.Close()
-	return errors.Join(c.rows(ctx), c.expiries(ctx))
+	return errors.Join(c.rows(ctx), c.expiries(ctx), db.Err())
 }
 
 type checker struct {
@@ -42,8 +45,8 @@ func (c *checker) each(ctx context.Context, lo, hi []byte, fn func(key, val []by
 		return err
 	}
 	for ok := it.First(); ok; ok = it.Next() {
-		if ctx.Err() != nil {
-			return errors.Join(context.Cause(ctx), it.Close())
+		if err := cmp.Or(context.Cause(ctx), c.db.Err()); err != nil { // Close waits for it
+			return errors.Join(err, it.Close())
 		}
 		if err := fn(it.Key(), it.Value()); err != nil {
 			return errors.Join(err, it.Close())

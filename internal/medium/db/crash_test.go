@@ -155,8 +155,8 @@ func crashAt(t *testing.T, rng *rand.Rand, at int64) (found string, acked, begun
 		}
 	})
 	disks := <-dead
+	vol.Abort() // first, or it checkpoints for the write that the database gives up
 	d.Abort()
-	vol.Abort()
 	wg.Wait()
 	c.StartAll(disks)
 	c.Memory.Expire("")

@@ -13,17 +13,20 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/pebblefs"
 	"github.com/atollstore/atoll/internal/medium/volume"
 )
 
 // DB is an open database, or an open version of one. All methods may be called by
 // many goroutines.
 type DB struct {
-	log     *slog.Logger
-	index   *pebble.DB
-	store   store          // closes what the index is on
-	vol     *volume.Volume // that it lies in, nil for none
-	memory  *Memory
+	log    *slog.Logger
+	index  *pebblefs.Index
+	vol    *volume.Volume // that it lies in, nil for none
+	memory *Memory
+
+	giveTable func() // gives the memory of memtables back
+
 	split   bool
 	version bool // read-only
 	older   bool // see Options
@@ -98,7 +101,7 @@ func (db *DB) entered() *Tx {
 // Unit says that what follows is another command: a crash may part it from what
 // was before.
 func (tx *Tx) Unit() {
-	tx.wrote, tx.drawn, tx.together = false, 0, false
+	tx.wrote, tx.drawn = false, 0
 	tx.cold = max(tx.cold-1, 0)
 	tx.Next()
 }
@@ -106,17 +109,16 @@ func (tx *Tx) Unit() {
 // Next says that another command of the same unit follows.
 func (tx *Tx) Next() { tx.told = Event{} }
 
-// Together says that what follows, up to the next Unit, are several commands that
-// no crash may part.
-func (tx *Tx) Together() { tx.Unit(); tx.together = true }
-
 // Leave ends the turn. What was learned in it may be told to others, and changes
 // acknowledged, when Sync has returned nil for the Mark.
 func (tx *Tx) Leave() Mark {
 	db := tx.db
 	mark := Mark(tx.applied)
-	if len(tx.dirty) > 0 || tx.unsynced {
+	if tx.pending() {
 		mark++
+	}
+	if len(tx.dirty) == 0 {
+		tx.admitted = 0
 	}
 	if db.settled.Load() {
 		mark = void
@@ -124,6 +126,12 @@ func (tx *Tx) Leave() Mark {
 	tx.forget()
 	db.turn.Unlock()
 	return mark
+}
+
+// pending reports whether there are changes that no synced batch has yet. The removal of
+// expired keys is not worth the first write to the index, for which there may be no space.
+func (tx *Tx) pending() bool {
+	return (len(tx.dirty) > 0 || tx.unsynced) && (tx.asked || tx.db.index.Prepared())
 }
 
 // Durable reports whether everything up to the mark is durable
@@ -227,9 +235,12 @@ func (db *DB) fail(err error) {
 	if errors.Is(err, pebble.ErrClosed) {
 		err = atoll.ErrClosed
 	}
+	if errors.Is(err, atoll.ErrNoSpace) { // which tells callers that nothing has changed
+		err = errors.New(err.Error())
+	}
 	err = fmt.Errorf("database failed: %w", err)
-	if db.failure.CompareAndSwap(nil, &err) && !db.closed.Load() {
-		db.log.Error("database failed; it has to be opened again", "err", err)
+	if db.failure.CompareAndSwap(nil, &err) && !db.closed.Load() && !errors.Is(err, atoll.ErrClosed) {
+		db.log.Error("database failed; it must be reopened", "err", err)
 	}
 }
 
@@ -239,6 +250,9 @@ func (db *DB) fail(err error) {
 func (db *DB) Update(ctx context.Context, fn func(*Tx) error) error {
 	if db.version {
 		return fmt.Errorf("change a version: %w", atoll.ErrReadOnly)
+	}
+	if err := db.Prepare(); err != nil {
+		return err
 	}
 	return db.run(ctx, func(tx *Tx) error { return tx.whole(func() error { return fn(tx) }) })
 }
@@ -262,18 +276,23 @@ func (db *DB) run(ctx context.Context, fn func(*Tx) error) error {
 func (db *DB) inTurn(fn func(*Tx) error) (m Mark, err error) {
 	tx := db.Enter()
 	defer func() { m = tx.Leave() }()
-	return 0, fn(tx)
+	return 0, tx.call(fn)
+}
+
+// call runs fn. Once the database has failed, its records read as missing: then neither
+// fn's result nor a panic that follows from them counts, only the failure.
+func (tx *Tx) call(fn func(*Tx) error) (err error) {
+	defer func() {
+		if failure := tx.db.Err(); failure != nil {
+			_ = recover()
+			err = failure
+		}
+	}()
+	return fn(tx)
 }
 
 // Split reports whether each kind has keys of its own.
 func (db *DB) Split() bool { return db.split }
-
-// SetFull says whether there is room for more. It changes nothing here: who serves the
-// database asks Full before what may take room, and goes on with what frees some.
-func (db *DB) SetFull(full bool) { db.full.Store(full) }
-
-// Full reports what SetFull said last.
-func (db *DB) Full() bool { return db.full.Load() }
 
 // ReadOnly reports whether this is a version.
 func (db *DB) ReadOnly() bool { return db.version }

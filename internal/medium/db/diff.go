@@ -50,12 +50,12 @@ func Diff(ctx context.Context, from, to *DB, fn func(Change) bool) error {
 // differences sends what Diff tells. Both indexes stay open until it returns.
 func differences(ctx context.Context, from, to *DB, changes chan<- Change) error {
 	for _, db := range []*DB{from, to} {
-		if err := db.beginRead(); err != nil {
+		if err := db.beginRead(ctx); err != nil {
 			return err
 		}
 		defer db.readers.Done()
 	}
-	return pebblefs.Diff(ctx, from.index, to.index, prefixRow, func(key, was, is []byte) bool {
+	return pebblefs.Diff(ctx, from.index.DB, to.index.DB, prefixRow, func(key, was, is []byte) bool {
 		select {
 		case changes <- Change{Name: bytes.Clone(key[2:]), Old: kindOf(was), New: kindOf(is)}:
 			return true
@@ -73,16 +73,21 @@ func kindOf(row []byte) Kind {
 	return Kind(row[0] &^ expires)
 }
 
-// beginRead gives Pebble what turns have changed, and makes the caller one of db.readers.
-func (db *DB) beginRead() error {
-	tx := db.Enter()
-	defer tx.Leave()
-	if len(tx.dirty) > 0 {
-		tx.apply(false)
+// beginRead makes what turns have changed durable, and the caller one of db.readers.
+func (db *DB) beginRead(ctx context.Context) error {
+	joined := false
+	err := db.View(ctx, func(tx *Tx) error {
+		if len(tx.dirty) > 0 {
+			tx.apply(false)
+		}
+		if db.Err() == nil {
+			joined = true
+			db.readers.Add(1)
+		}
+		return nil
+	})
+	if err != nil && joined {
+		db.readers.Done()
 	}
-	if err := db.Err(); err != nil {
-		return err
-	}
-	db.readers.Add(1)
-	return nil
+	return err
 }

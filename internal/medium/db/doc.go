@@ -45,7 +45,10 @@
 //	T5  Ids of collections are never used twice, so elements of dropped ones are
 //	    only litter until the sweeper has taken them away.
 //	T6  After an error of Pebble nothing more is acknowledged: the database has
-//	    failed and has to be opened again.
+//	    failed and has to be opened again. Its records read as missing then, so the
+//	    results of a turn count only when Sync has returned nil for its Mark.
+//	T7  Opening and reading write nothing. What may grow the database is admitted
+//	    before it changes anything (Admit); deletions only need Prepare.
 //
 // Locks: Txn.mu, then DB.turn, then DB.groups; neither is held while waiting for a disk, except
 // that a turn reads from Pebble what nobody has read ahead.

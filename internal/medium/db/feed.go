@@ -62,13 +62,23 @@ func (tx *Tx) event(class byte, name string, r *rec) {
 		return
 	}
 	tx.told = e
-	for _, f := range tx.db.feeds {
+	if !tx.tentative {
+		tx.db.publish(e)
+	} else if len(tx.withheld) <= feedLimit { // one more than fits tells the feeds of the loss
+		tx.withheld = append(tx.withheld, e)
+	}
+}
+
+// publish gives events to all feeds.
+func (db *DB) publish(events ...Event) {
+	if len(events) == 0 {
+		return
+	}
+	for _, f := range db.feeds {
 		f.mu.Lock()
-		if len(f.mu.list) < feedLimit {
-			f.mu.list = append(f.mu.list, e)
-		} else {
-			f.mu.lost = true
-		}
+		n := min(len(events), feedLimit-len(f.mu.list))
+		f.mu.list = append(f.mu.list, events[:n]...)
+		f.mu.lost = f.mu.lost || n < len(events)
 		f.mu.Unlock()
 		select {
 		case f.C <- struct{}{}:

@@ -27,7 +27,7 @@ func TestFlush(t *testing.T) {
 		}))
 	}
 	tables := func() (n int) {
-		names, err := mem.List(indexDir)
+		names, err := mem.List("index")
 		if err != nil {
 			t.Fatal(err)
 		}

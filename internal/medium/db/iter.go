@@ -43,6 +43,9 @@ func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 	if tx.db.failure.Load() != nil {
 		return it // the index may be closed
 	}
+	if tx.hidden(lo) {
+		return it
+	}
 	p, err := tx.base.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
 	if err != nil {
 		tx.db.fail(fmt.Errorf("walk: %w", err))

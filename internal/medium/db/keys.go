@@ -2,10 +2,11 @@ package db
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -253,23 +254,24 @@ func (db *DB) Clear(ctx context.Context) (n int64, err error) {
 	if db.version {
 		return 0, fmt.Errorf("clear a version: %w", atoll.ErrReadOnly)
 	}
+	if err := db.Prepare(); err != nil {
+		return 0, err
+	}
 	err = db.run(ctx, func(tx *Tx) (err error) { n, err = tx.Clear(); return err })
 	return n, err
 }
 
-// Clear removes all keys and returns how many there were. Where it is not a unit by itself
-// (in Update, Whole, Together and transactions) they are all in memory until that ends, so
-// too many are atoll.ErrTooLarge and nothing is done.
+// Clear removes all keys and returns how many there were. In a transaction they are all in
+// memory until that ends, so too many are atoll.ErrTooLarge and nothing is done.
 func (tx *Tx) Clear() (int64, error) {
 	n := tx.Keys(None)
-	alone := !tx.wrote && !tx.together && tx.txn == nil
-	if n > clearMost && !alone {
-		return 0, fmt.Errorf("remove %d keys in a transaction or script, where %d is the most; flush outside of it: %w", n, clearMost, atoll.ErrTooLarge)
+	if n > clearMost && tx.txn != nil {
+		return 0, fmt.Errorf("remove %d keys in a transaction, where %d is the most; flush outside of it: %w", n, clearMost, atoll.ErrTooLarge)
 	}
 	if tx.txn == nil {
 		defer tx.db.missed()
 	}
-	if n > clearEach && alone {
+	if n > clearEach && tx.txn == nil {
 		tx.clearAll()
 		return n, nil
 	}
@@ -293,36 +295,40 @@ const (
 	clearMost = 100_000
 )
 
-// clearAll removes everything by ranges.
+// clearable are the first bytes of the records that Clear removes.
+var clearable = []byte{prefixElement, prefixGarbage, prefixRow, prefixScore, prefixExpiry}
+
+// hidden reports whether what Pebble has under a storage key is removed by a clearAll
+// that is not applied yet.
+func (tx *Tx) hidden(key []byte) bool { return tx.cleared && slices.Contains(clearable, key[0]) }
+
+// clearAll removes everything by ranges, which go into the batch of the unit.
 func (tx *Tx) clearAll() {
-	tx.apply(false)
-	if tx.db.Err() != nil {
-		return
-	}
 	tx.shape()
-	tx.wrote = true
-	b := tx.db.index.NewBatch()
-	defer b.Close()
-	var err error
-	for _, prefix := range []byte{prefixElement, prefixGarbage, prefixRow, prefixScore, prefixExpiry} {
-		err = errors.Join(err, b.DeleteRange([]byte{prefix}, []byte{prefix + 1}, nil))
-	}
-	tx.counters.keys = [kinds]int64{}
-	err = errors.Join(err, b.Set([]byte{prefixCounters}, tx.counters.append(nil), nil))
-	if err == nil {
-		err = tx.db.index.Apply(b, pebble.NoSync)
-	}
-	if err != nil {
-		tx.db.fail(fmt.Errorf("clear: %w", err))
-	}
-	tx.unsynced = true
+	tx.cleared, tx.counters.keys = true, [kinds]int64{}
+	tx.dirty, tx.order = slices.DeleteFunc(tx.dirty, func(r *rec) bool { return tx.hidden([]byte(r.key[:1])) }), nil
 	clear(tx.recs)
 	tx.size = 0
+	for _, r := range tx.dirty {
+		tx.recs[r.key] = r
+	}
+	tx.put(tx.blind([]byte{prefixCounters}), nil) // so that there is a change; apply writes the value
+	clear(tx.db.drafts)
+	clear(tx.db.ranks)
+}
+
+// writeClear begins a batch with the ranges of clearAll.
+func (tx *Tx) writeClear(b *pebble.Batch) {
+	for _, prefix := range clearable {
+		if err := b.DeleteRange([]byte{prefix}, []byte{prefix + 1}, nil); err != nil {
+			tx.db.fail(fmt.Errorf("clear: %w", err))
+		}
+	}
+	tx.deleted += tx.rangeBytes([]byte{0}, []byte{0xff}, math.MaxInt64)
+	tx.cleared = false
 	if tx.writes != nil {
 		tx.writes.noteAll()
 	}
-	clear(tx.db.drafts)
 	tx.shelf.clear()
 	tx.shelf.known = known{all: true}
-	clear(tx.db.ranks)
 }

@@ -104,6 +104,7 @@ func TestKnownNoted(t *testing.T) {
 		"cleared": func(tx *Tx) {
 			tx = tx.db.Enter()
 			tx.clearAll()
+			tx.apply(false)
 			tx.Leave()
 		},
 	} {

@@ -155,16 +155,29 @@ func (tx *Tx) Trim(key []byte, start, stop int64) error {
 		tx.event('g', "del", r)
 		return nil
 	}
-	for i := range start {
-		tx.del(tx.blindAt(w, w.head+i))
-	}
-	for i := stop + 1; i < w.count; i++ {
-		tx.del(tx.blindAt(w, w.head+i))
-	}
+	tx.delPlaces(w, w.head, w.head+start)
+	tx.delPlaces(w, w.head+stop+1, w.head+w.count)
 	w.head += start
 	w.count = stop - start + 1
 	tx.changed(r, 'l', "ltrim")
 	return nil
+}
+
+// delPlaces removes the elements at the places [from, to). It reads one in sampleEvery, whose
+// size stands for the following in the estimate of garbage.
+func (tx *Tx) delPlaces(w *row, from, to int64) {
+	const sampleEvery = 64
+	var size uint32
+	for place := from; place < to; place++ {
+		if (place-from)%sampleEvery == 0 && tx.txn == nil {
+			size = tx.at(w, place).stored
+		}
+		r := tx.blindAt(w, place)
+		if r.stored == 0 && !r.dirty {
+			r.stored = size
+		}
+		tx.del(r)
+	}
 }
 
 // Remove removes the first n elements equal to v, from the end if n is negative,
@@ -192,9 +205,7 @@ func (tx *Tx) Remove(key []byte, n int64, text []byte) (int64, error) {
 			}
 			return true
 		})
-		for i := range removed {
-			tx.del(tx.blindAt(w, w.head+i))
-		}
+		tx.delPlaces(w, w.head, w.head+removed)
 		w.head += removed
 		for i, v := range kept {
 			tx.put(tx.blindAt(w, w.head+int64(i)), v)
@@ -209,9 +220,7 @@ func (tx *Tx) Remove(key []byte, n int64, text []byte) (int64, error) {
 		for i, v := range kept {
 			tx.put(tx.blindAt(w, w.head+first+int64(i)), v)
 		}
-		for i := w.count - removed; i < w.count; i++ {
-			tx.del(tx.blindAt(w, w.head+i))
-		}
+		tx.delPlaces(w, w.head+w.count-removed, w.head+w.count)
 	}
 	w.count -= removed
 	tx.changed(r, 'l', "lrem")

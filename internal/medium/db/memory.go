@@ -4,14 +4,15 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2"
+	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/medium/pebblefs"
 )
 
 // Memory is what the databases of a process may use together. Its methods may be called
 // concurrently.
 type Memory struct {
-	blocks  *pebble.Cache
-	tables  int          // bytes of a memtable
+	index   *pebblefs.Memory
+	known   int64        // bytes to know which keys are there
 	records int64        // bytes for records that are in use
 	shelves int64        // bytes for those that were
 	lent    atomic.Int64 // more bytes for them, while nothing else needs these
@@ -24,12 +25,27 @@ type Memory struct {
 // what is not in tables yet. Blocks have the most: each read of a large database needs
 // those that tell where keys are.
 func NewMemory(bytes int64) *Memory {
-	return &Memory{blocks: pebble.NewCache(bytes / 2), tables: int(min(max(bytes/24, 256<<10), 32<<20)),
-		records: bytes / 24, shelves: bytes / 4}
+	index := pebblefs.NewMemory(budget.NewCacheShare(budget.DatabaseIndex, bytes/2), budget.NewShare(budget.Memtables, bytes*3/8))
+	return &Memory{index: index, records: bytes / 24, shelves: bytes / 4, known: bytes * 3 / 16}
 }
 
+// MemoryFrom returns memory that draws on the shares of a pool. Shelves have only what is lent.
+func MemoryFrom(p *budget.Pool) *Memory {
+	records := p.Share(budget.Records)
+	m := &Memory{index: pebblefs.NewMemory(p.Share(budget.DatabaseIndex), p.Share(budget.Memtables)),
+		records: records.Ceiling() / 32, known: records.Ceiling() / 7}
+	records.SetCache(shelves{m})
+	return m
+}
+
+// shelves is the shelves of all databases as one cache.
+type shelves struct{ m *Memory }
+
+func (s shelves) Used() int64        { return s.m.Borrowed() }
+func (s shelves) Resize(bytes int64) { s.m.Lend(bytes) }
+
 // Close gives the memory back when the last database is closed too.
-func (m *Memory) Close() { m.blocks.Unref() }
+func (m *Memory) Close() { m.index.Close() }
 
 // Lend lets the databases keep so many bytes of records beyond their own memory, until the next
 // call. What is too much they forget: at once, or with the next call if they are in a long turn.
@@ -73,4 +89,4 @@ func (m *Memory) shelfFits(has, more int64) bool {
 // knownLimit is how many bytes a database may use to know what is there. They are worth
 // more than those of a shelf: Pebble reads a block of its largest level to find that
 // something is missing.
-func (m *Memory) knownLimit() int64 { return m.shelves * 3 / 4 / max(m.users.Load(), 1) }
+func (m *Memory) knownLimit() int64 { return m.known / max(m.users.Load(), 1) }

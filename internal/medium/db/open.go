@@ -34,49 +34,27 @@ type Options struct {
 	Log   *slog.Logger
 }
 
-// store is what the index lies on. It hides errors of writing from Pebble, which
-// would end the process: what was written counts if Err is nil afterwards.
-type store interface {
-	Err() error
-	Abort()
-	Close(ctx context.Context) error
-}
-
 // Open opens the database in a volume that is in writethrough mode, or makes one if
-// the volume is empty. Close it before the volume.
+// the volume is empty. It writes nothing, and so needs no free space. Close the database
+// before the volume.
 func Open(ctx context.Context, vol *volume.Volume, o Options) (*DB, error) {
-	fs, err := pebblefs.Open(ctx, vol, pebblefs.Options{Log: o.Log})
-	if err != nil {
-		return nil, err
-	}
-	db, err := open(fs, fs, o)
-	if err != nil {
-		return nil, errors.Join(err, fs.Close(ctx))
-	}
-	db.vol = vol
-	return db, nil
+	return open(ctx, vol, o, func(o pebblefs.IndexOptions) (*pebblefs.Index, error) { return pebblefs.OpenIndex(ctx, vol, o) })
 }
 
 // written waits until a batch is durable, and gives its memory back.
-func (db *DB) written(b *pebble.Batch) error {
-	err := errors.Join(b.SyncWait(), b.Close())
-	if err == nil && db.store != nil {
-		err = db.store.Err()
-	}
-	return err
-}
-
-const indexDir = "index"
+func (db *DB) written(b *pebble.Batch) error { return errors.Join(db.index.Wait(b), b.Close()) }
 
 // OpenMemory opens a new database that is gone when it is closed.
-func OpenMemory(o Options) (*DB, error) { return open(vfs.NewMem(), nil, o) }
+func OpenMemory(o Options) (*DB, error) { return OpenFS(vfs.NewMem(), o) }
 
 // OpenFS opens the database on any file system. The caller closes that after it.
-func OpenFS(fs vfs.FS, o Options) (*DB, error) { return open(fs, nil, o) }
+func OpenFS(fs vfs.FS, o Options) (*DB, error) {
+	return open(context.Background(), nil, o, func(o pebblefs.IndexOptions) (*pebblefs.Index, error) { return pebblefs.OpenIndexOn(fs, o) })
+}
 
-// open opens the database on a file system.
-func open(fs vfs.FS, on store, o Options) (*DB, error) {
-	db := &DB{log: o.Log, store: on, memory: o.Memory, version: o.Version, older: o.Older, clock: o.Clock,
+// open opens the database in an index, which lies in vol unless that is nil.
+func open(ctx context.Context, vol *volume.Volume, o Options, openIndex func(pebblefs.IndexOptions) (*pebblefs.Index, error)) (*DB, error) {
+	db := &DB{log: o.Log, vol: vol, memory: o.Memory, version: o.Version, older: o.Older, clock: o.Clock,
 		txns: make(map[*Txn]struct{}), changed: make(map[string]uint64), ranks: make(map[string]*ranks),
 		drafts: make(map[uint64]*Draft), quit: make(chan struct{}), kick: make(chan struct{}, 1), sweepAt: never}
 	if db.log == nil {
@@ -89,14 +67,21 @@ func open(fs vfs.FS, on store, o Options) (*DB, error) {
 		db.memory = NewMemory(96 << 20)
 		defer db.memory.Close() // the index keeps a reference
 	}
-	index, err := pebblefs.OpenStore(indexDir, db.indexOptions(fs))
+	table := db.memory.index.MinMemtable() // for what is read from a version's log
+	db.giveTable = func() {}
+	if !db.version {
+		table, db.giveTable = db.memory.index.TakeMemtable(1)
+	}
+	index, err := openIndex(pebblefs.IndexOptions{Pebble: db.indexOptions(table), Failed: db.fail, Log: db.log})
 	if err != nil {
-		return nil, fmt.Errorf("open index: %w", err)
+		db.giveTable()
+		return nil, err
 	}
 	db.index = index
 	db.tx = Tx{db: db, base: index, recs: make(map[string]*rec), shelf: newShelf(db.memory)}
 	if err := db.load(o); err != nil {
-		return nil, errors.Join(err, index.Close())
+		db.giveTable()
+		return nil, errors.Join(err, index.Close(ctx))
 	}
 	db.memory.join(db)
 	if !db.version {
@@ -106,11 +91,10 @@ func open(fs vfs.FS, on store, o Options) (*DB, error) {
 	return db, nil
 }
 
-func (db *DB) indexOptions(fs vfs.FS) *pebble.Options {
+func (db *DB) indexOptions(table int64) *pebble.Options {
 	o := &pebble.Options{
-		FS:                          fs,
-		Cache:                       db.memory.blocks,
-		MemTableSize:                uint64(max(db.memory.tables*8/int(8+db.memory.users.Load()), 256<<10)),
+		Cache:                       db.memory.index.Cache(),
+		MemTableSize:                uint64(table),
 		MemTableStopWritesThreshold: 4,
 		L0CompactionThreshold:       8,
 		L0CompactionFileThreshold:   32, // keys that come in order would leave 500, all to be merged with the first others
@@ -118,7 +102,6 @@ func (db *DB) indexOptions(fs vfs.FS) *pebble.Options {
 		ReadOnly:                    db.version,
 		ErrorIfNotExists:            db.version,
 		FormatMajorVersion:          pebble.FormatNewest,
-		Logger:                      indexLog{db},
 	}
 	for i := range o.Levels {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(10)
@@ -146,7 +129,15 @@ func (db *DB) load(o Options) error {
 		db.tx.shelf.known.all = true // there is nothing
 		db.tx.counters.format = formatVersion
 		format = append([]byte(formatMagic), formatVersion, space)
-		return db.index.Set([]byte{prefixFormat}, format, pebble.Sync)
+		b := db.index.NewBatch()
+		defer b.Close()
+		if err := b.Set([]byte{prefixFormat}, format, nil); err != nil {
+			return err
+		}
+		if db.vol == nil {
+			return db.index.Commit(b, true)
+		}
+		return db.index.Stage(b) // durable with the first change
 	}
 	if len(format) != len(formatMagic)+2 || !bytes.HasPrefix(format, []byte(formatMagic)) {
 		return fmt.Errorf("not a database: %w", atoll.ErrCorrupt)
@@ -177,10 +168,11 @@ func (db *DB) Close(ctx context.Context) error {
 	if !db.closed.CompareAndSwap(false, true) {
 		return nil
 	}
+	defer context.AfterFunc(ctx, db.index.Abort)()
 	close(db.quit)
 	db.sweeper.Wait()
-	if !db.version && db.Err() == nil {
-		pebblefs.Shorten(ctx, db.index)
+	if db.Err() == nil {
+		db.index.Shorten(ctx)
 	}
 	err := db.settle(ctx)
 	return errors.Join(err, db.release(ctx))
@@ -191,9 +183,13 @@ func (db *DB) settle(ctx context.Context) error {
 	tx := db.Enter()
 	defer db.turn.Unlock()
 	if tx.applied > db.durable.Load() {
-		tx.unsynced = true // when a later batch is durable, that one is
+		tx.unsynced, tx.asked = true, true // when a later batch is durable, that one is
 	}
-	if b := tx.apply(true); b != nil {
+	var b *pebble.Batch
+	if tx.pending() {
+		b = tx.apply(true)
+	}
+	if b != nil {
 		if err := db.written(b); err != nil {
 			db.fail(fmt.Errorf("write a batch: %w", err))
 		} else {
@@ -222,9 +218,7 @@ func (db *DB) settle(ctx context.Context) error {
 // Abort closes the database without writing, because another owner may have it.
 func (db *DB) Abort() {
 	db.fail(atoll.ErrFenced)
-	if db.store != nil {
-		db.store.Abort()
-	}
+	db.index.Abort()
 	if !db.closed.CompareAndSwap(false, true) {
 		return
 	}
@@ -254,17 +248,14 @@ func (db *DB) release(ctx context.Context) error {
 	db.readers.Wait() // none begins any more, but one may wait for the turn
 	db.turn.Lock()
 	defer db.turn.Unlock()
-	err := db.index.Close()
-	if db.store != nil {
-		err = errors.Join(err, db.store.Close(ctx))
-	}
-	return err
+	defer db.giveTable()
+	return db.index.Close(ctx)
 }
 
 // Freeze makes everything acknowledged so far durable and runs fn while nothing
 // changes: a version taken in it has exactly that, and judges expiry by this moment.
 func (db *DB) Freeze(ctx context.Context, fn func(context.Context) error) error {
-	if err := db.Err(); err != nil {
+	if err := db.Prepare(); err != nil {
 		return err
 	}
 	tx := db.Enter()
@@ -281,20 +272,3 @@ func (db *DB) Freeze(ctx context.Context, fn func(context.Context) error) error 
 	db.reached(tx.applied)
 	return fn(ctx)
 }
-
-// indexLog gives Pebble's messages to the log; what it calls fatal ends the
-// database, not the process.
-type indexLog struct{ db *DB }
-
-// Infof is for what Pebble does in the background.
-func (l indexLog) Infof(format string, args ...any) {}
-
-// Errorf is for what it will try again.
-func (l indexLog) Errorf(format string, args ...any) {
-	if l.db.failure.Load() == nil {
-		l.db.log.Warn("index reported a fault", "err", fmt.Sprintf(format, args...))
-	}
-}
-
-// Fatalf is for what it cannot go on after.
-func (l indexLog) Fatalf(format string, args ...any) { l.db.fail(fmt.Errorf(format, args...)) }

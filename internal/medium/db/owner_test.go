@@ -100,8 +100,8 @@ func TestOwnersComeAndGo(t *testing.T) {
 			})
 		}
 		disks := <-dead
-		d.Abort()
 		vol.Abort() // as servers do: what is under way ends
+		d.Abort()
 		wg.Wait()
 		for _, id := range c.IDs() {
 			c.Disk(id).OnSync(nil)

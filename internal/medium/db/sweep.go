@@ -12,6 +12,7 @@ import (
 const (
 	never       = math.MaxInt64
 	litterFor   = 100 * time.Millisecond // elements of dropped collections may lie so long
+	sweepRetry  = time.Second            // after there was no space to begin writing
 	sweepKeys   = 256                    // expired keys removed in a turn
 	sweepPoints = 512                    // elements that are deleted one by one, not as a range
 )
@@ -43,24 +44,42 @@ func (db *DB) sweepLoop() {
 		if db.Err() != nil {
 			return
 		}
+		if !db.index.Prepared() && db.sweepDue() && db.Prepare() != nil {
+			timer.Reset(sweepRetry) // what it removes would pile up in memory
+			continue
+		}
 		tx := db.Enter()
 		if db.sweepAt <= tx.now || db.sweepAt == never {
 			db.sweepAt = never
-			tx.sweepExpired()
-			tx.Unit()
-			tx.sweepLitter()
+			_ = tx.call(func(tx *Tx) error { // the only error is db.Err
+				tx.sweepExpired()
+				tx.Unit()
+				tx.sweepLitter()
+				return nil
+			})
 		}
 		if db.ignorant {
 			db.ignorant = false
 			db.sweeper.Go(db.learn)
 		}
-		wait := time.Hour
-		if db.sweepAt != never {
-			wait = min(wait, time.Duration(max(db.sweepAt-tx.now, 0))*time.Millisecond)
-		}
+		// Bounded in ms, as an expiry centuries away overflows a Duration.
+		wait := time.Duration(min(max(db.sweepAt-tx.now, 0), time.Hour.Milliseconds())) * time.Millisecond
 		tx.Leave() // nobody waits: what a crash undoes has expired still
 		timer.Reset(wait)
 	}
+}
+
+// sweepDue reports whether there are expired keys or elements of dropped collections.
+func (db *DB) sweepDue() bool {
+	tx := db.Enter()
+	defer tx.Leave()
+	has := func(lo, hi []byte) bool {
+		it := tx.walk(lo, hi, false)
+		defer it.close()
+		return it.next()
+	}
+	return has([]byte{prefixGarbage}, []byte{prefixGarbage + 1}) ||
+		has([]byte{prefixExpiry}, binary.BigEndian.AppendUint64([]byte{prefixExpiry}, uint64(tx.now+1)))
 }
 
 // sweepExpired removes keys whose time has come and plans for the next.
@@ -89,6 +108,7 @@ func (tx *Tx) sweepLitter() {
 	defer b.Close()
 	it := tx.walk([]byte{prefixGarbage}, []byte{prefixGarbage + 1}, false)
 	var left int64 = sweepPoints
+	var freed int64
 	var check error
 	for check == nil && it.next() {
 		if tx.db.drafts[binary.BigEndian.Uint64(it.key[1:])] != nil {
@@ -106,14 +126,16 @@ func (tx *Tx) sweepLitter() {
 			}
 			lo := append([]byte{prefix}, it.key[1:]...)
 			if count > sweepPoints {
+				freed += tx.rangeBytes(lo, after(lo), count*tx.firstBytes(lo))
 				check = b.DeleteRange(lo, after(lo), nil)
 			} else if Kind(it.val[0]) == String { // known without reading them
+				freed += count * pieceBytes
 				w := row{id: binary.BigEndian.Uint64(lo[1:])}
 				for i := int64(0); i < count && check == nil; i++ {
 					check = b.DeleteSized(tx.placeKey(&w, i), pieceBytes, nil)
 				}
 			} else {
-				check = tx.deleteEach(b, lo)
+				check = tx.deleteEach(b, lo, &freed)
 			}
 		}
 		if check == nil {
@@ -122,22 +144,45 @@ func (tx *Tx) sweepLitter() {
 	}
 	it.close()
 	if check == nil && !b.Empty() {
-		check = tx.db.index.Apply(b, pebble.NoSync)
+		check = tx.db.index.Stage(b)
+		tx.db.index.Deleted(freed)
 	}
 	if check != nil {
 		tx.db.fail(fmt.Errorf("sweep: %w", check))
 	}
 }
 
+// maxUnflushed is how much of a deleted range is assumed to lie in the log, at most.
+const maxUnflushed = 32 << 20
+
+// rangeBytes estimates the bytes of the records in [lo, hi), from the tables and from a
+// guess that stands for those in the log.
+func (tx *Tx) rangeBytes(lo, hi []byte, guess int64) int64 {
+	n, _ := tx.db.index.EstimateDiskUsage(lo, hi) // without it the space is freed later
+	return max(int64(n), min(guess, maxUnflushed))
+}
+
+// firstBytes returns the size of the first record under a prefix.
+func (tx *Tx) firstBytes(prefix []byte) int64 {
+	it := tx.walk(prefix, after(prefix), false)
+	defer it.close()
+	if !it.next() {
+		return 0
+	}
+	return int64(len(it.key) + len(it.val))
+}
+
 // deleteEach deletes all records under a prefix one by one, which burdens later
-// reads less than a range does.
-func (tx *Tx) deleteEach(b *pebble.Batch, prefix []byte) error {
+// reads less than a range does, and adds their bytes to freed.
+func (tx *Tx) deleteEach(b *pebble.Batch, prefix []byte, freed *int64) error {
 	it, err := tx.base.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: after(prefix)})
 	if err != nil {
 		return err
 	}
 	for ok := it.First(); ok && err == nil; ok = it.Next() {
-		err = b.Delete(it.Key(), nil)
+		value := it.LazyValue()
+		*freed += int64(len(it.Key()) + value.Len())
+		err = b.DeleteSized(it.Key(), uint32(value.Len()), nil)
 	}
 	if cerr := it.Close(); err == nil {
 		err = cerr

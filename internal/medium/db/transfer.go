@@ -102,7 +102,7 @@ func (tx *Tx) Draft() *Draft {
 // Extend appends a copy of p to a draft. atoll.ErrBusy if that was lost.
 func (tx *Tx) Extend(d *Draft, p []byte) error {
 	if tx.db.drafts[d.row.id] != d {
-		return fmt.Errorf("the database was closed or cleared while a long string came: %w", atoll.ErrBusy)
+		return fmt.Errorf("the database was closed or cleared while a long string was being received: %w", atoll.ErrBusy)
 	}
 	tx.writePieces(&d.row, p, d.row.count)
 	d.row.count += int64(len(p))

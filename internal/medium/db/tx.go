@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // Tx is what commands run on: the database during a turn, or a transaction's own
@@ -30,14 +32,19 @@ type Tx struct {
 	dirty  []*rec
 	order  []*rec // the first ones of dirty by key
 
-	wrote    bool   // whether the unit has changed anything yet
-	together bool   // whether the unit is several commands
-	drawn    uint64 // the unit's sequence number; 0 before its first change
-	counters counters
-	told     Event // the last one of this command
+	wrote     bool   // whether the unit has changed anything yet
+	drawn     uint64 // the unit's sequence number; 0 before its first change
+	counters  counters
+	told      Event   // the last one of this command
+	tentative bool    // the unit may be taken back
+	withheld  []Event // its events
 
 	applied  uint64 // number of the last batch given to Pebble to be synced
 	unsynced bool   // something was applied since without asking for that
+	asked    bool   // more has changed since than the removal of expired keys
+	cleared  bool   // Pebble has yet to hear of clearAll
+	admitted int64  // bytes that Admit has let in and Pebble does not have yet
+	deleted  int64  // bytes that the batch being built deletes
 
 	key     []byte // scratch: a storage key
 	scratch []byte
@@ -57,6 +64,8 @@ type rec struct {
 	val   []byte // of anything but a row; nil if there is no record
 	row   *row   // of a row; kind None if there is none
 	dirty bool
+	// stored is the length of what Pebble has under the key; 0 if nothing, or unknown.
+	stored uint32
 }
 
 // recCost is what a rec costs beside its key and value, about.
@@ -97,6 +106,10 @@ func (tx *Tx) forget() {
 	if (tx.size > tx.db.memory.share() || len(tx.recs) > recsMost) && len(tx.dirty) == 0 {
 		clear(tx.recs)
 		tx.size = 0
+		tx.spare, tx.blank = nil, nil // their arrays hold the values of forgotten recs
+		if cap(tx.scratch) > shelfRecord || cap(tx.read) > shelfRecord {
+			tx.scratch, tx.read = nil, nil
+		}
 	}
 }
 
@@ -115,7 +128,7 @@ func (tx *Tx) load(key []byte) *rec {
 	}
 	val := bytes.Clone(tx.fetch(key))
 	r := tx.newRec(key)
-	r.val = val
+	r.val, r.stored = val, uint32(len(val))
 	tx.size += len(val)
 	return r
 }
@@ -137,6 +150,9 @@ func (tx *Tx) peek(key []byte) []byte {
 func (tx *Tx) fetch(key []byte) []byte {
 	if tx.db.failure.Load() != nil {
 		return nil // the index may be closed
+	}
+	if tx.hidden(key) {
+		return nil
 	}
 	if tx.shelf != nil {
 		if val, ok := tx.shelf.get(key); ok {
@@ -176,7 +192,7 @@ func (tx *Tx) lacked() {
 
 // touch says that a rec was changed.
 func (tx *Tx) touch(r *rec) {
-	tx.wrote = true
+	tx.wrote, tx.asked = true, true
 	if !r.dirty {
 		r.dirty = true
 		tx.dirty = append(tx.dirty, r)
@@ -239,7 +255,7 @@ func (tx *Tx) findRow(space byte, name []byte, whole bool) *rec {
 	if r == nil {
 		val := tx.fetch(tx.key)
 		r = tx.newRec(tx.key)
-		r.row = tx.newRow()
+		r.row, r.stored = tx.newRow(), uint32(len(val))
 		if val != nil {
 			if err := r.row.decode(val, whole); err != nil {
 				tx.db.fail(fmt.Errorf("key %q: %w", name, err))
@@ -263,7 +279,9 @@ func (tx *Tx) expired(r *rec) *rec {
 	if tx.db.version {
 		return &rec{key: r.key, row: &row{}}
 	}
+	asked := tx.asked
 	tx.drop(r)
+	tx.asked = asked
 	tx.event('x', "expired", r)
 	return r
 }
@@ -404,6 +422,27 @@ func (tx *Tx) blindAt(w *row, place int64) *rec {
 	return tx.blind(tx.key)
 }
 
+// maxBatch keeps a batch well below the 4 GiB at which Pebble panics.
+const maxBatch = 3 << 30
+
+// batchBytes returns about how large the next batch will be, 0 if it is small. A large one stays
+// in memory until it is flushed, and would take up to twice its size if it grew by itself.
+func (tx *Tx) batchBytes() (n int) {
+	const large, perRecord = 1 << 20, 64
+	if tx.size < large {
+		return 0
+	}
+	for _, r := range tx.dirty {
+		if n += len(r.key) + len(r.val) + perRecord; r.row != nil {
+			n += len(r.row.val)
+		}
+	}
+	if n < large {
+		return 0
+	}
+	return min(n+perRecord, maxBatch)
+}
+
 // apply gives what has changed to Pebble as one batch. With sync, the caller has
 // to wait for it, and it is nil if there is nothing to wait for.
 func (tx *Tx) apply(sync bool) *pebble.Batch {
@@ -411,26 +450,34 @@ func (tx *Tx) apply(sync bool) *pebble.Batch {
 	if len(tx.dirty) == 0 && !tx.unsynced || db.failure.Load() != nil {
 		return nil
 	}
-	b := db.index.NewBatch()
+	b := db.index.NewBatchWithSize(tx.batchBytes())
+	if tx.cleared {
+		tx.writeClear(b)
+	}
 	for _, r := range tx.dirty {
+		if b.Len() > maxBatch {
+			db.fail(fmt.Errorf("changes of more than %d MiB in one transaction: %w", maxBatch>>20, atoll.ErrTooLarge))
+			return nil
+		}
 		r.dirty = false
 		tx.write(b, r)
 	}
 	clear(tx.dirty)
-	tx.dirty, tx.order = tx.dirty[:0], nil
+	tx.dirty, tx.order, tx.admitted = tx.dirty[:0], nil, 0
 	tx.counters.time = tx.now
 	tx.scratch = tx.counters.append(tx.scratch[:0])
 	check := b.Set([]byte{prefixCounters}, tx.scratch, nil)
 	if check == nil && sync {
-		check = db.index.ApplyNoSyncWait(b, pebble.Sync)
+		check = db.index.Apply(b)
 	} else if check == nil {
-		check = db.index.Apply(b, pebble.NoSync)
+		check = db.index.Stage(b)
 	}
 	if check != nil {
 		db.fail(fmt.Errorf("apply a batch: %w", check))
 		return nil
 	}
-	tx.unsynced = !sync
+	db.index.Deleted(tx.deleted)
+	tx.unsynced, tx.asked, tx.deleted = !sync, tx.asked && !sync, 0
 	if !sync {
 		b.Close()
 		return nil
@@ -452,8 +499,14 @@ func (tx *Tx) write(b *pebble.Batch, r *rec) {
 			val = tx.scratch
 		}
 	}
-	if val == nil {
-		op := b.DeleteDeferred(len(r.key))
+	stored := r.stored
+	if r.stored = uint32(len(val)); val == nil {
+		var op *pebble.DeferredBatchOp
+		if tx.deleted += int64(len(r.key)) + int64(stored); stored > 0 {
+			op = b.DeleteSizedDeferred(len(r.key), stored) // for Pebble's estimate of garbage
+		} else {
+			op = b.DeleteDeferred(len(r.key))
+		}
 		copy(op.Key, r.key)
 		tx.finish(op, nil)
 		return
@@ -507,12 +560,16 @@ func (tx *Tx) whole(fn func() error) error {
 	if len(tx.dirty) > 0 {
 		tx.apply(false) // what is changed from here on is fn's
 	}
-	tx.Together()
+	tx.Unit()
 	before := tx.counters
+	tx.tentative = true
+	defer func() { tx.tentative, tx.withheld = false, nil }()
 	err := fn()
 	if err == nil {
+		tx.db.publish(tx.withheld...)
 		return nil
 	}
+	tx.cleared = false
 	for _, r := range tx.dirty {
 		delete(tx.recs, r.key)
 	}

@@ -120,8 +120,8 @@ func (t *Txn) Run(fn func(*Tx) error) error {
 	}
 	t.tx.Unit()
 	t.tx.now = t.db.clock()
-	if err := fn(&t.tx); err != nil {
-		if t.tx.wrote {
+	if err := t.tx.call(fn); err != nil {
+		if t.tx.wrote && t.db.Err() == nil {
 			t.redo()
 		}
 		return err
@@ -153,7 +153,7 @@ func (t *Txn) redo() {
 	t.tx.dirty, t.tx.order, t.tx.counters.keys = nil, nil, t.keys
 	size := t.tx.size
 	for _, fn := range t.fns {
-		fn(&t.tx)
+		_ = t.tx.call(fn) // it has succeeded on the same snapshot
 	}
 	t.tx.size = size
 }
@@ -172,6 +172,11 @@ func (t *Txn) Commit(ctx context.Context) error {
 		t.mu.Unlock()
 		t.finish(ErrTxDone)
 		return t.db.Err()
+	}
+	if err := t.db.Prepare(); err != nil {
+		t.mu.Unlock()
+		t.finish(ErrTxDone)
+		return err
 	}
 	fns := t.fns
 	mark, err := t.db.inTurn(func(tx *Tx) error {

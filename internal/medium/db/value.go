@@ -57,7 +57,7 @@ func (v Value) Text() []byte {
 func ValueOf(x any) (Value, error) {
 	switch x := x.(type) {
 	case nil:
-		return nil, fmt.Errorf("nil is no value: %w", atoll.ErrInvalid)
+		return nil, fmt.Errorf("nil is not a value: %w", atoll.ErrInvalid)
 	case Value:
 		return x, nil
 	case []byte:

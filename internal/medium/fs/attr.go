@@ -18,6 +18,7 @@ const (
 	SetMtime
 	SetCtime
 	KillPriv // setuid and setgid bits go
+	Touch    // the times are the present, which AppendOnly allows
 )
 
 // Set is a change of attributes.
@@ -47,6 +48,13 @@ func (c *Client) SetAttr(ctx context.Context, ino uint64, s Set) (Attr, error) {
 	defer c.f.did(opSetAttr, time.Now())
 	defer c.settle()
 	f := c.f
+	if s.Fields&SetSize != 0 && s.Size > 0 {
+		if a, err := c.attr(ino); err == nil && s.Size > a.Size { // an error comes again below
+			if err := f.admit(ctx, 2*pageSize); err != nil { // for the page at its old end
+				return Attr{}, err
+			}
+		}
+	}
 	if err := f.begin(); err != nil {
 		return Attr{}, err
 	}
@@ -75,6 +83,13 @@ func (c *Client) SetAttr(ctx context.Context, ino uint64, s Set) (Attr, error) {
 	if in.dead {
 		return Attr{}, ErrStale
 	}
+	appends := uint32(KillPriv | SetCtime)
+	if s.Fields&Touch != 0 {
+		appends |= Touch | SetAtime | SetMtime
+	}
+	if err := f.forbidIf(in, s.Fields&^appends == 0); err != nil {
+		return Attr{}, err
+	}
 	if s.Fields&SetSize != 0 {
 		if s.Size != in.size {
 			in.touch(true, true)
@@ -86,10 +101,7 @@ func (c *Client) SetAttr(ctx context.Context, ino uint64, s Set) (Attr, error) {
 	in.set(s)
 	b := f.index.batch()
 	if s.Fields&SetMode != 0 {
-		if err := f.chmodACL(b, in); err != nil {
-			b.cancel()
-			return Attr{}, err
-		}
+		b.note(f.chmodACL(b, in))
 	}
 	in.put(b)
 	if err := b.commit(); err != nil {
@@ -149,7 +161,7 @@ func (c *Client) GetXattr(ino uint64, name string) ([]byte, error) {
 	}
 	in.mu.Lock()
 	defer f.release(in)
-	if in.rec.flags&flagXattrs == 0 {
+	if in.rec.flags&flagXattrs == 0 || name == flagsAttr {
 		return nil, ErrNoAttr
 	}
 	v, err := f.index.get(attrKey(ino, name))
@@ -183,7 +195,9 @@ func (f *FS) attrNames(in *inode) (names []string, err error) {
 	}
 	from, to := key1(keyAttr, in.ino), key1(keyAttr, in.ino+1)
 	err = f.index.scan(from.one(), to.one(), func(k, _ []byte) (bool, error) {
-		names = append(names, string(k[9:]))
+		if string(k[9:]) != flagsAttr {
+			names = append(names, string(k[9:]))
+		}
 		return true, nil
 	})
 	return names, err
@@ -208,6 +222,9 @@ func (c *Client) SetXattr(ino uint64, name string, value []byte, flags uint32) e
 		return ErrNameTooLong
 	case len(value) > MaxAttrValue:
 		return ErrAttrTooBig
+	}
+	if err := c.f.admit(c.f.open, entryBytes+int64(len(value))); err != nil {
+		return err
 	}
 	return c.changeXattr(ino, name, func(in *inode, old []byte, there bool, b *batch) error {
 		switch {
@@ -254,7 +271,7 @@ func cmpErr(a, b error) error {
 // RemoveXattr removes an extended attribute; ErrNoAttr if there is none.
 func (c *Client) RemoveXattr(ino uint64, name string) error {
 	defer c.f.did(opXattr, time.Now())
-	return c.changeXattr(ino, name, func(in *inode, _ []byte, there bool, b *batch) error {
+	return c.changeXattr(ino, name, func(in *inode, old []byte, there bool, b *batch) error {
 		if !there {
 			return ErrNoAttr
 		}
@@ -262,11 +279,12 @@ func (c *Client) RemoveXattr(ino uint64, name string) error {
 			in.rec.flags &^= flagDefault
 		}
 		b.delete(attrKey(ino, name))
+		b.deleted += int64(len(name) + len(old))
 		return nil
 	})
 }
 
-func (c *Client) changeXattr(ino uint64, name string, change func(in *inode, old []byte, there bool, b *batch) error) error {
+func (c *Client) editXattr(ino uint64, name string, change func(in *inode, old []byte, there bool, b *batch) error) error {
 	defer c.settle()
 	f := c.f
 	if err := f.begin(); err != nil {

@@ -2,6 +2,7 @@ package fs
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 )
 
@@ -14,17 +15,36 @@ import (
 // nextEra returns the one that follows.
 func nextEra(era uint64) uint64 { return (era>>32+1)<<32 | uint64(rand.Uint32()) }
 
-// newEra begins an era, if there are any. Nothing changes meanwhile.
-func (f *FS) newEra() error {
+// newEra begins an era, if there are any. Nothing changes meanwhile. The index gets it before
+// the next batch, so opening a file system to read it writes nothing.
+func (f *FS) newEra() {
 	t := &f.index.totals
-	if t.era.Load() == 0 {
+	t.saving.Lock()
+	defer t.saving.Unlock()
+	if era := t.era.Load(); era != 0 {
+		t.era.Store(nextEra(era))
+		t.unsaved.Store(true)
+	}
+}
+
+// saveEra commits the present era unless the index has it.
+func (ix *index) saveEra() error {
+	t := &ix.totals
+	if !t.unsaved.Load() {
 		return nil
 	}
-	era := nextEra(t.era.Load())
-	b := f.index.batch()
-	b.set([]byte{keyEra}, count(int64(era)))
-	t.era.Store(era)
-	return b.commit()
+	t.saving.Lock()
+	defer t.saving.Unlock()
+	if !t.unsaved.Load() {
+		return nil
+	}
+	b := ix.NewBatch()
+	err := b.Set([]byte{keyEra}, count(int64(t.era.Load())), nil)
+	if err == nil {
+		err = ix.apply(b)
+	}
+	t.unsaved.Store(err != nil)
+	return errors.Join(err, b.Close())
 }
 
 // mark leaves the era where an inode is: in its directory, 0 if it counts in none or if that

@@ -14,7 +14,8 @@ import (
 
 // Check reads the whole index, as it is at one moment, and compares it with itself:
 // names with inodes, counts with what they count, and every page of the volume with
-// who has it. What it finds wrong is ErrCorrupt. Others go on meanwhile. It needs 16 bytes of
+// who has it. What it finds wrong is ErrCorrupt. Free pages that still take space harm no
+// file: it discards them and counts them in Leaked. Others go on meanwhile. It needs 16 bytes of
 // memory for each inode and each extent, and about 150 for a directory.
 func (f *FS) Check(ctx context.Context) error {
 	if err := f.enter(); err != nil {
@@ -38,8 +39,23 @@ func (f *FS) Check(ctx context.Context) error {
 	if len(c.bad) > 0 {
 		return fmt.Errorf("check file system: %s: %w", strings.Join(c.bad, "; "), atoll.ErrCorrupt)
 	}
+	if f.opts.ReadOnly {
+		return nil
+	}
+	leaked, err := f.discardLeaked(ctx) // the free pages are known to be nobody's
+	if leaked > 0 {
+		f.leaked.Add(leaked * pageSize)
+		f.log.Warn("free pages that took space discarded", "len", leaked*pageSize)
+	}
+	if err != nil {
+		return fmt.Errorf("check file system: %w", err)
+	}
 	return nil
 }
+
+// Leaked returns how many bytes Check has found that belonged to no file and took space, since
+// the file system was opened.
+func (f *FS) Leaked() int64 { return f.leaked.Load() }
 
 // checked is what Check keeps of an inode.
 type checked struct {
@@ -116,14 +132,18 @@ func (c *checker) each(kind byte, fn func(k, v []byte) error) error {
 	defer it.Close()
 	n := 0
 	for ok := it.First(); ok; ok = it.Next() {
-		if err := fn(it.Key(), it.Value()); err != nil {
+		v, err := it.ValueAndErr()
+		if err != nil {
+			return readError(err)
+		}
+		if err := fn(it.Key(), v); err != nil {
 			return err
 		}
 		if n++; n%4096 == 0 && c.ctx.Err() != nil {
 			return c.ctx.Err()
 		}
 	}
-	return it.Error()
+	return c.f.index.confirm(it.Error())
 }
 
 func (c *checker) readOrphans() error {
@@ -195,10 +215,10 @@ func (c *checker) readEntries() error {
 		d, in := c.dir(dir), c.inode(e.ino)
 		switch {
 		case d == nil:
-			c.wrong("%q is in %d, which is no directory", e.name, dir)
+			c.wrong("%q is in %d, which is not a directory", e.name, dir)
 			return nil
 		case in == nil:
-			c.wrong("%q in directory %d means inode %d, which is not there", e.name, dir, e.ino)
+			c.wrong("%q in directory %d refers to inode %d, which does not exist", e.name, dir, e.ino)
 			return nil
 		case in.kind != e.kind:
 			c.wrong("%q in directory %d has type %o, its inode %o", e.name, dir, e.kind, in.kind)
@@ -360,7 +380,7 @@ func (c *checker) readRoom() error {
 		all = append(all, run{at, h.end() - at})
 	}
 	if len(used) > 0 {
-		c.wrong("page %d was given out by nobody", used[0].at)
+		c.wrong("page %d was never allocated", used[0].at)
 	}
 	slices.SortFunc(all, func(a, b run) int { return int(a.at - b.at) })
 	at := int64(dataStart)
@@ -375,7 +395,7 @@ func (c *checker) readRoom() error {
 		at = max(at, r.end())
 	}
 	if end := c.f.vol.Size() / pageSize; at != end {
-		c.wrong("room is known up to page %d of %d", at, end)
+		c.wrong("free space is tracked up to page %d of %d", at, end)
 	}
 	return nil
 }
@@ -443,7 +463,7 @@ func (c *checker) readTotals() error {
 			return nil
 		}
 		if d := c.dir(id); d == nil {
-			c.wrong("inode %d has totals and is no directory", id)
+			c.wrong("inode %d has totals but is not a directory", id)
 		} else if id != Root {
 			c.sum(d.parent, t.told, 1)
 		}

@@ -59,8 +59,8 @@ var damages = []struct {
 	name, want string
 	do         func(s *scene)
 }{
-	{"dangling entry", "which is not there", func(s *scene) { s.name(s.d, "a", 99, modeReg) }},
-	{"entry in a file", "which is no directory", func(s *scene) { s.name(s.a, "x", s.b, modeReg) }},
+	{"dangling entry", "which does not exist", func(s *scene) { s.name(s.d, "a", 99, modeReg) }},
+	{"entry in a file", "which is not a directory", func(s *scene) { s.name(s.a, "x", s.b, modeReg) }},
 	{"entry of another type", "has type", func(s *scene) { s.name(s.d, "a", s.a, modeLink) }},
 	{"file without a name", "names", func(s *scene) { s.unname(s.d, "a") }},
 	{"links of a file", "names", func(s *scene) { s.edit(s.a, func(r *record) { r.nlink++ }) }},

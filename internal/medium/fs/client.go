@@ -38,6 +38,8 @@ type ClientOptions struct {
 	Demoted func(ino uint64)
 	// KeepAtime leaves the time of access as it is.
 	KeepAtime bool
+	// MaxLocks bounds the locks of a client that is not trusted; 0 for no bound.
+	MaxLocks int
 }
 
 // Client is one user of a file system: a mount, or a gateway. All methods may be
@@ -269,9 +271,13 @@ func (c *Client) WriteSome(ctx context.Context, ino uint64, p []byte, off int64,
 	if f.opts.ReadOnly {
 		return 0, ErrReadOnly
 	}
-	if err := f.dirty.wait(ctx, &f.purse); err != nil {
+	if err := f.awaitMemory(ctx); err != nil {
 		return 0, err
 	}
+	if err := f.admit(ctx, int64(len(p))); err != nil {
+		return 0, err
+	}
+	defer f.updateClaim()
 	in, err := f.regular(ino)
 	if err != nil {
 		return 0, err
@@ -299,7 +305,9 @@ func (c *Client) WriteSome(ctx context.Context, ino uint64, p []byte, off int64,
 	case in.dead:
 		err = ErrStale
 	case len(p) > 0:
-		n, err = f.writeAt(ctx, in, p, off)
+		if err = f.forbidIf(in, off == in.size); err == nil {
+			n, err = f.writeAt(ctx, in, p, off)
+		}
 	}
 	demoted := (err == nil || n > 0) && kill && in.killPriv()
 	in.full = nil
@@ -347,6 +355,9 @@ func (c *Client) Barrier(ctx context.Context, ino uint64) error {
 func (f *FS) store(ctx context.Context, ino uint64, write func(context.Context, *inode) error) error {
 	if f.opts.ReadOnly {
 		return nil
+	}
+	if !f.index.Prepared() { // nothing was changed since it was opened
+		return f.index.confirm(nil)
 	}
 	if err := f.begin(); err != nil {
 		return err

@@ -69,9 +69,9 @@ func (f *FS) readAt(ctx context.Context, in *inode, p []byte, off int64, quiet b
 	parts := few[:0]
 	in.mu.Lock()
 	n := int(min(int64(len(p)), in.size-off))
-	if n <= 0 {
+	if err := f.index.confirm(nil); n <= 0 || err != nil {
 		in.mu.Unlock()
-		return 0, nil
+		return 0, err
 	}
 	if !quiet {
 		f.accessed(in)
@@ -114,20 +114,23 @@ func (f *FS) readAt(ctx context.Context, in *inode, p []byte, off int64, quiet b
 	in.mu.Unlock()
 	for _, a := range parts {
 		if err := f.vol.Read(ctx, a.p, a.at); err != nil {
-			return 0, err
+			return 0, readError(err)
 		}
 	}
 	return n, nil
 }
 
 // accessed sets the time of the last access, if it tells something: when it is not
-// after the last change, or a day old.
+// after the last change, or a day old. Without free space it does not, so reading needs none.
 func (f *FS) accessed(in *inode) {
 	r := &in.rec
 	if f.opts.ReadOnly || in.gone() {
 		return
 	}
 	if now := time.Now().UnixNano(); r.atime <= r.mtime || r.atime <= r.ctime || now-r.atime > int64(24*time.Hour) {
+		if !f.vol.HasSpace(recordSize) {
+			return
+		}
 		r.atime = now
 		in.attrs = true
 		f.dirty.add(in)
@@ -188,7 +191,7 @@ func (f *FS) loadPage(ctx context.Context, in *inode, page int64, b []byte) erro
 		return nil
 	}
 	if err := f.vol.Read(ctx, b, at*pageSize); err != nil {
-		return err
+		return readError(err)
 	}
 	if left < pageSize {
 		clear(b[left:])
@@ -344,9 +347,7 @@ func (f *FS) resize(ctx context.Context, in *inode, size int64) error {
 	}
 	b := f.index.batch()
 	from := (size + pageSize - 1) / pageSize
-	if err := f.cut(in, from, MaxFileSize/pageSize-from, b); err != nil {
-		return err
-	}
+	b.note(f.cut(in, from, MaxFileSize/pageSize-from, b))
 	in.size = size
 	in.rec.size = min(in.rec.size, size)
 	if int64(len(in.inline)) > size {
@@ -364,6 +365,7 @@ func (f *FS) resize(ctx context.Context, in *inode, size int64) error {
 func (f *FS) cut(in *inode, page, n int64, b *batch) error {
 	end := page + n
 	if page == 0 {
+		b.deleted += int64(len(in.inline))
 		in.inline = nil
 	}
 	var keep []*seg
@@ -461,35 +463,4 @@ func (in *inode) token(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-}
-
-// roomEvery is how often who waits for memory looks whether files were removed, or other file
-// systems gave some back.
-const roomEvery = 100 * time.Millisecond
-
-// wait blocks a writer while too much is in memory; ErrNoSpace if it stays there for
-// want of room.
-func (d *dirtyList) wait(ctx context.Context, p *purse) error {
-	if d.ripe() {
-		d.wake()
-	}
-	for d.bytes.Load() > d.most() {
-		if p.refused() {
-			return ErrNoSpace
-		}
-		d.wake()
-		d.mu.Lock()
-		c := d.room
-		d.mu.Unlock()
-		if d.bytes.Load() <= d.most() {
-			return nil
-		}
-		select {
-		case <-c:
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(roomEvery):
-		}
-	}
-	return nil
 }

@@ -34,11 +34,17 @@
 //	    reads and writes of before have ended, and the volume has dropped them.
 //	F4  Every data page of the volume is in extents, free, freed, or in hand of the
 //	    allocator. In several extents it is only if the index says in how many, and
-//	    then it is never written again.
+//	    then it is never written again. Free pages are holes of the volume, also after
+//	    a crash.
 //	F5  An inode without a name is deleted when no client holds it, after a crash
 //	    at once.
 //	F6  When a call that changes something returns, the client that has the lease
 //	    has nothing older in its cache.
+//	F7  A failed read is an error, never an absent key. If it comes after memory was
+//	    changed, or a commit fails, the file system fails: every call returns an error
+//	    until it is opened again from what is durable.
+//	F8  What adds data is admitted by the volume before anything changes, with no lock
+//	    held, and is then written from the reserve. What removes is never refused.
 //
 // # Locks
 //

@@ -3,6 +3,7 @@ package fs
 import (
 	"context"
 	"errors"
+	"fmt"
 	"syscall"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -44,8 +45,31 @@ var (
 	ErrQuota       error = &Error{syscall.EDQUOT, atoll.ErrNoSpace}
 	ErrUnsupported error = &Error{syscall.EOPNOTSUPP, atoll.ErrUnsupported}
 	ErrLocked      error = &Error{syscall.EAGAIN, atoll.ErrBusy}
+	ErrNoLocks     error = &Error{syscall.ENOLCK, atoll.ErrBusy}
 	ErrInterrupted error = &Error{syscall.EINTR, atoll.ErrTimeout}
 )
+
+// storageError keeps a failure of the volume or the index from looking like an answer about a
+// file: a segment that does not exist is an I/O error, not ENOENT.
+func storageError(err error) error {
+	if err == nil {
+		return nil
+	}
+	for _, kind := range [...]error{atoll.ErrNotExist, atoll.ErrExist, atoll.ErrInvalid, atoll.ErrDenied, atoll.ErrUnsupported} {
+		if errors.Is(err, kind) {
+			return fmt.Errorf("%v: %w", err, atoll.ErrIO)
+		}
+	}
+	return err
+}
+
+// readError is storageError for a read, which cannot run out of space either.
+func readError(err error) error {
+	if err != nil && errors.Is(err, atoll.ErrNoSpace) {
+		return fmt.Errorf("%v: %w", err, atoll.ErrIO)
+	}
+	return storageError(err)
+}
 
 // kindErrno is one row of the table of errors that have no number of their own.
 type kindErrno struct {

@@ -19,7 +19,7 @@ import (
 //	i inode          an inode
 //	d inode cookie   an entry of a directory: inode (8), type (1), name
 //	x inode region   where 16 MiB of a file are
-//	a inode name     an extended attribute
+//	a inode name     an extended attribute; trusted.atoll.flags (4): 16 immutable, 32 append-only
 //	o inode          it has no name and was in use when this was written
 //	f page           free room of the volume: its length in pages; so are the next
 //	g page           freed room that is to be discarded first

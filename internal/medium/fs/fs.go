@@ -31,8 +31,11 @@ type Options struct {
 	// open it too. A new one has no totals then.
 	Older bool
 
-	// Space tells how many bytes may be in the file system and how many more still
-	// fit; nil for as many as the volume has.
+	// UID and GID own the root directory of a new file system.
+	UID, GID uint32
+
+	// Space is a bound besides the cluster's free space, such as the medium's quota: how many
+	// bytes may be in the file system and how many more still fit. Nil for none.
 	Space func() (total, free int64)
 
 	Log *slog.Logger
@@ -58,7 +61,10 @@ type FS struct {
 	opts  Options
 	log   *slog.Logger
 	index *index
-	table int64        // bytes of its memtables
+	table int64 // bytes of its memtables
+
+	giveTable func() // gives their memory back
+
 	gate  sync.RWMutex // held for reading by whatever changes something
 	moves sync.Mutex   // held while a directory changes its parent
 
@@ -67,6 +73,7 @@ type FS struct {
 	first   uint64        // that was given out since it was opened
 	room    allocator
 	purse   purse
+	claim   *volume.Claim // dirty data, and freed pages that are not discarded yet
 	quotas  quotas
 	epochs  epochs
 	dirty   dirtyList
@@ -75,10 +82,15 @@ type FS struct {
 	locks   lockTable
 	trash   trash
 	done    [ops]opCount
+	leaked  atomic.Int64
 
 	ctx    context.Context // ends with Close or Abort; for the goroutines only
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
+
+	open        context.Context // ends when Close or Abort begins; for operations that wait for space
+	stopWaiting context.CancelFunc
+
 	closed atomic.Bool
 	users  atomic.Int64 // operations that run
 }
@@ -102,6 +114,8 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 	}
 	f.index = ix
 	f.ctx, f.cancel = context.WithCancel(context.Background())
+	f.open, f.stopWaiting = context.WithCancel(f.ctx)
+	f.claim = vol.NewClaim()
 	f.inodes.init()
 	f.dirty.init()
 	f.reaper.init()
@@ -111,8 +125,10 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 	if err := errors.Join(f.load(ctx), f.loadQuotas(), f.loadTrash()); err != nil {
 		f.cancel()
 		f.giveMemory()
+		f.dropClaim()
 		return nil, errors.Join(fmt.Errorf("open file system: %w", err), ix.Close(ctx))
 	}
+	ix.loading = false
 	f.wg.Go(f.trimmer)
 	if !o.ReadOnly {
 		for range writers {
@@ -132,7 +148,10 @@ const Root = 1
 // load reads what the file system is, or makes it, and mends what a crash left.
 func (f *FS) load(ctx context.Context) error {
 	v, err := f.index.get([]byte{keySuper})
-	if errors.Is(err, ErrNotExist) && !f.opts.ReadOnly {
+	if err == ErrNotExist && !f.opts.ReadOnly {
+		if err := f.checkBlank(ctx); err != nil {
+			return err
+		}
 		return f.format(ctx)
 	}
 	if err != nil {
@@ -146,6 +165,9 @@ func (f *FS) load(ctx context.Context) error {
 		return fmt.Errorf("file system of format %d, this program knows up to %d: %w", format, format2, atoll.ErrVersion)
 	}
 	v, err = f.index.get([]byte{keyNext})
+	if err == ErrNotExist {
+		err = fmt.Errorf("the index has no next inode number: %w", atoll.ErrCorrupt)
+	}
 	if err != nil {
 		return err
 	}
@@ -156,7 +178,11 @@ func (f *FS) load(ctx context.Context) error {
 	f.first = uint64(next)
 	f.next.Store(f.first)
 	if format == format1 && !f.opts.ReadOnly && !f.opts.Older {
-		if err := f.upgrade(ctx); err != nil {
+		err := f.index.prepare() // if it can: an upgrade may be large
+		if err == nil {
+			err = errors.Join(f.upgrade(ctx), f.index.sync())
+		}
+		if err != nil {
 			return fmt.Errorf("bring file system to format %d: %w", format2, err)
 		}
 	}
@@ -169,10 +195,26 @@ func (f *FS) load(ctx context.Context) error {
 	return f.dropOrphans()
 }
 
+// checkBlank makes sure that an index which names no file system has not lost one: it is
+// empty, and the volume has no data of files.
+func (f *FS) checkBlank(ctx context.Context) error {
+	used := false
+	err := f.index.scan(nil, nil, func(_, _ []byte) (bool, error) { used = true; return false, nil })
+	if err == nil && !used {
+		var pages int64
+		pages, err = f.mapped(ctx, run{dataStart, f.vol.Size()/pageSize - dataStart})
+		used = pages > 0
+	}
+	if err == nil && used {
+		err = fmt.Errorf("the volume has data but its index names no file system; restore a version: %w", atoll.ErrCorrupt)
+	}
+	return err
+}
+
 // format makes an empty file system.
 func (f *FS) format(ctx context.Context) error {
 	now := time.Now().UnixNano()
-	root := record{mode: modeDir | 0o755, nlink: 2, parent: Root, atime: now, mtime: now, ctime: now, btime: now}
+	root := record{mode: modeDir | 0o755, uid: f.opts.UID, gid: f.opts.GID, nlink: 2, parent: Root, atime: now, mtime: now, ctime: now, btime: now}
 	f.next.Store(Root + 1)
 	b := f.index.batch()
 	k := key1(keyInode, Root)
@@ -188,7 +230,14 @@ func (f *FS) format(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.Join(f.loadTotals(), f.index.sync())
+	if err := f.loadTotals(); err != nil {
+		return err
+	}
+	if !f.vol.HasSpace(formatBytes) { // it stays in memory until its first change, and off the reserve
+		f.index.synced.Store(f.index.done.Load())
+		return nil
+	}
+	return f.index.sync()
 }
 
 // newIno gives out an inode number that was never used. What is given out is
@@ -203,12 +252,15 @@ func (f *FS) newIno(b *batch) uint64 {
 }
 
 // enter lets an operation in while the file system is open, and may be answered from
-// memory because nobody else can have it; exit lets it out.
+// memory because it has not failed and nobody else can have it; exit lets it out.
 func (f *FS) enter() error {
 	f.users.Add(1)
 	err := error(atoll.ErrClosed)
 	if !f.closed.Load() {
 		err = f.vol.Serving(f.ctx)
+	}
+	if err == nil {
+		err = f.index.confirm(nil)
 	}
 	if err != nil {
 		f.exit()
@@ -231,9 +283,9 @@ func (f *FS) begin() error {
 		return err
 	}
 	f.gate.RLock()
-	err := f.index.Err()
-	if f.opts.ReadOnly {
-		err = ErrReadOnly
+	err := ErrReadOnly
+	if !f.opts.ReadOnly {
+		err = f.index.prepare()
 	}
 	if err != nil {
 		f.end()
@@ -246,8 +298,8 @@ func (f *FS) end() {
 	f.exit()
 }
 
-// Err tells why the file system takes no more changes, nil while all is well. It is
-// to be closed and opened again then.
+// Err tells why the file system has failed and answers with errors only, nil while all is well.
+// It is to be closed and opened again then.
 func (f *FS) Err() error { return f.index.Err() }
 
 // Sync makes everything that was acknowledged before the call durable.
@@ -275,6 +327,9 @@ func (f *FS) Freeze(ctx context.Context, fn func(context.Context) error) error {
 		return err
 	}
 	defer f.exit()
+	if err := f.index.prepare(); err != nil {
+		return err
+	}
 	if err := f.Sync(ctx); err != nil { // most of it, while others go on
 		return err
 	}
@@ -286,7 +341,8 @@ func (f *FS) Freeze(ctx context.Context, fn func(context.Context) error) error {
 	if err := f.fold(ctx); err != nil { // a version cannot
 		return err
 	}
-	if err := f.newEra(); err != nil {
+	f.newEra()
+	if err := f.index.saveEra(); err != nil {
 		return err
 	}
 	if err := f.index.sync(); err != nil {
@@ -301,6 +357,7 @@ func (f *FS) Close(ctx context.Context) error {
 	if f.closed.Swap(true) {
 		return nil
 	}
+	f.stopWaiting()
 	f.leave()
 	var err error
 	if !f.opts.ReadOnly {
@@ -308,17 +365,26 @@ func (f *FS) Close(ctx context.Context) error {
 	}
 	f.cancel()
 	f.wg.Wait()
-	if !f.opts.ReadOnly && err == nil {
-		err = errors.Join(f.reapAll(), f.fold(ctx), f.room.close())
-	}
-	if !f.opts.ReadOnly && err == nil {
-		err = f.index.sync()
+	if !f.opts.ReadOnly && err == nil && f.index.Prepared() { // else nobody has changed anything
+		err = f.finish(ctx)
 	}
 	f.giveMemory()
+	f.dropClaim()
 	if err = errors.Join(err, f.index.Close(ctx)); err != nil {
 		return fmt.Errorf("close file system: %w", err)
 	}
 	return nil
+}
+
+// finish completes what the goroutines have left, and makes all durable.
+func (f *FS) finish(ctx context.Context) error {
+	if err := errors.Join(f.reapAll(), f.fold(ctx), f.room.close()); err != nil {
+		return err
+	}
+	if err := f.discardFreed(ctx); err != nil { // nothing is lost by that
+		f.log.Warn("deleted files keep their space until the file system is opened again", "err", err)
+	}
+	return f.index.sync()
 }
 
 // Abort stops without writing anything, as a crash would: for an owner that has
@@ -332,6 +398,7 @@ func (f *FS) Abort() {
 	f.wg.Wait()
 	f.leave()
 	f.giveMemory()
+	f.dropClaim()
 	if err := f.index.Close(context.Background()); err != nil {
 		f.log.Debug("index closed after the lease was lost", "err", err)
 	}

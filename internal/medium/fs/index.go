@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/pebblefs"
 	"github.com/atollstore/atoll/internal/medium/volume"
 )
@@ -22,11 +24,16 @@ type index struct {
 	synced atomic.Uint64 // commits that are durable
 	totals totals
 	counts sync.Mutex // held by the batch that changes how many users pages have
+
+	// loading is set while Open runs. What it commits needs no free space: it may stay in memory,
+	// for the next Open would do it again.
+	loading bool
+	freed   func(pages int64) // hears of the pages that a committed batch has freed
 }
 
 func openIndex(ctx context.Context, vol *volume.Volume, o Options, table int64) (*index, error) {
 	po := &pebble.Options{
-		Cache: o.Memory.blocks, Merger: merger(),
+		Cache: o.Memory.index.Cache(), Merger: merger(),
 		MemTableSize: uint64(table), MemTableStopWritesThreshold: 4,
 		L0CompactionThreshold: 2, L0StopWritesThreshold: 1000, LBaseMaxBytes: 64 << 20,
 	}
@@ -37,7 +44,7 @@ func openIndex(ctx context.Context, vol *volume.Volume, o Options, table int64) 
 	if err != nil {
 		return nil, err
 	}
-	return &index{Index: x}, nil
+	return &index{Index: x, loading: true}, nil
 }
 
 // get returns a copy of a value, ErrNotExist if there is none.
@@ -47,26 +54,49 @@ func (ix *index) get(k []byte) ([]byte, error) {
 	return v, err
 }
 
-// view calls fn with a value that is valid during the call.
+// confirm returns the outcome of a read that has just ended with err. What was read counts
+// only if the file system has not failed meanwhile (F7).
+func (ix *index) confirm(err error) error {
+	if err != nil {
+		return readError(err)
+	}
+	if err := ix.Err(); err != nil {
+		return fmt.Errorf("the file system has failed and is being reopened: %v: %w", err, atoll.ErrUnavailable)
+	}
+	return nil
+}
+
+// view calls fn with a value that is valid during the call. It returns ErrNotExist only
+// if the key is known to be absent.
 func (ix *index) view(k []byte, fn func([]byte) error) error {
 	v, closer, err := ix.DB.Get(k)
 	if errors.Is(err, pebble.ErrNotFound) {
-		return ErrNotExist
+		return cmp.Or(ix.confirm(nil), ErrNotExist)
 	}
 	if err != nil {
-		return fmt.Errorf("read index: %w", err)
+		return ix.confirm(fmt.Errorf("read index: %w", err))
 	}
-	err = fn(v)
-	return errors.Join(err, closer.Close())
+	if err = ix.confirm(nil); err == nil {
+		err = fn(v)
+	}
+	return cmp.Or(readError(closer.Close()), err)
 }
 
-// iter returns an iterator over [from, to).
+// iter returns an iterator over [from, to), which is to be ended with closeIter.
 func (ix *index) iter(from, to []byte) (*pebble.Iterator, error) {
 	it, err := ix.DB.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 	if err != nil {
-		return nil, fmt.Errorf("scan index: %w", err)
+		return nil, readError(fmt.Errorf("scan index: %w", err))
 	}
 	return it, nil
+}
+
+// closeIter closes an iterator. Only if it returns nil was the end of the iteration that of the keys.
+func (ix *index) closeIter(it *pebble.Iterator) error {
+	if err := errors.Join(it.Error(), it.Close()); err != nil {
+		return readError(fmt.Errorf("scan index: %w", err))
+	}
+	return ix.confirm(nil)
 }
 
 // scan calls fn with all in [from, to) in order until it returns false. Keys and
@@ -76,21 +106,49 @@ func (ix *index) scan(from, to []byte, fn func(k, v []byte) (bool, error)) error
 	if err != nil {
 		return err
 	}
-	more := true
-	for ok := it.First(); ok && more && err == nil; ok = it.Next() {
-		more, err = fn(it.Key(), it.Value())
+	for more := it.First(); more; more = more && err == nil && it.Next() {
+		v, verr := it.ValueAndErr()
+		if verr != nil {
+			break // the iterator keeps it
+		}
+		more, err = fn(it.Key(), v)
 	}
-	return errors.Join(err, it.Error(), it.Close())
+	return cmp.Or(ix.closeIter(it), err)
+}
+
+// prepare makes the index writable before the first change. Without space for that it
+// returns ErrNoSpace, or nil while loading, and the file system can still be read.
+func (ix *index) prepare() error {
+	err := ix.Prepare()
+	if err == nil || ix.Err() != nil {
+		return ix.confirm(nil)
+	}
+	if ix.loading {
+		return nil
+	}
+	return admissionError(err)
+}
+
+// apply commits a batch of Pebble without sync.
+func (ix *index) apply(b *pebble.Batch) error {
+	defer ix.done.Add(1)
+	if ix.loading {
+		return ix.Stage(b)
+	}
+	return ix.Commit(b, false)
 }
 
 // sync makes every commit before the call durable.
 func (ix *index) sync() error {
 	n := ix.done.Load()
 	if ix.synced.Load() >= n {
-		return ix.Err()
+		return storageError(ix.Err())
+	}
+	if err := ix.prepare(); err != nil || !ix.Prepared() {
+		return err
 	}
 	if err := ix.Sync(); err != nil {
-		return err
+		return storageError(err)
 	}
 	for {
 		old := ix.synced.Load()
@@ -107,6 +165,9 @@ type batch struct {
 	b      *pebble.Batch
 	counts *pebble.Batch // of users of pages, for who reads what it has changed; or nil
 	err    error
+
+	freed   int64 // pages of the volume
+	deleted int64 // bytes of the index, roughly
 
 	counting bool // it changes totals, in this round
 	round    uint64
@@ -125,7 +186,7 @@ func (b *batch) note(err error) {
 	}
 }
 
-// cancel drops the batch.
+// cancel drops a batch for which nothing has changed in memory.
 func (b *batch) cancel() {
 	b.end()
 	b.note(b.b.Close())
@@ -142,16 +203,29 @@ func (b *batch) end() {
 	}
 }
 
-// commit applies the batch. It is durable after the next sync.
+// commit applies the batch. It is durable after the next sync. Memory is changed while a batch
+// is filled, so if this or anything noted before fails, the file system fails (F7).
 func (b *batch) commit() error {
 	defer b.end()
+	ix := b.ix
 	if b.counts != nil {
 		b.note(b.b.Apply(b.counts, nil))
 	}
-	err := b.err
-	if err == nil {
-		err = b.ix.Commit(b.b, false)
+	b.note(ix.Err())
+	if b.err == nil {
+		b.note(ix.saveEra())
 	}
-	b.ix.done.Add(1)
-	return errors.Join(err, b.b.Close())
+	if b.err == nil {
+		b.note(ix.apply(b.b))
+	}
+	b.note(b.b.Close())
+	if b.err != nil {
+		ix.Fail(b.err)
+		return storageError(b.err)
+	}
+	ix.Deleted(b.deleted)
+	if b.freed > 0 {
+		ix.freed(b.freed)
+	}
+	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 )
 
 // Type bits of a mode.
@@ -66,6 +67,9 @@ type inode struct {
 	browsed int    // reads of the directory for which Browsed holds
 
 	unfinished *unfinished // an append, or nil
+
+	flags    Flags // see flagsOf
+	hasFlags bool  // they were read
 }
 
 // regionPages is how many pages of a file have their extents together (16 MiB).
@@ -277,7 +281,7 @@ type inodeCache struct {
 		sync.Mutex
 		m map[uint64]*inode
 	}
-	held part // their number
+	held *budget.Part
 }
 
 func (c *inodeCache) init() {
@@ -287,7 +291,7 @@ func (c *inodeCache) init() {
 }
 
 // most returns how many a shard may have before unused ones are dropped.
-func (c *inodeCache) most() int { return max(int(c.held.most())/len(c.shards), 16) }
+func (c *inodeCache) most() int { return max(int(c.held.Limit()/inodeBytes)/len(c.shards), 16) }
 
 // newInode returns an inode in memory, pinned and not known to anyone.
 func newInode(ino uint64) *inode {
@@ -329,7 +333,7 @@ func (f *FS) get(ino uint64) (*inode, error) {
 	s.Lock()
 	n := len(s.m)
 	delete(s.m, ino)
-	f.inodes.held.Add(int64(len(s.m) - n))
+	f.inodes.held.Add(int64(len(s.m)-n) * inodeBytes)
 	s.Unlock()
 	return nil, err
 }
@@ -353,12 +357,12 @@ func (c *inodeCache) enter(m map[uint64]*inode, in *inode) {
 		evict(m, 8)
 	}
 	m[in.ino] = in
-	c.held.Add(int64(len(m) - n))
+	c.held.Add(int64(len(m)-n) * inodeBytes)
 }
 
 // trim drops what is too much.
 func (c *inodeCache) trim() {
-	if c.held.Load() <= c.held.most() {
+	if c.held.Used() <= c.held.Limit() {
 		return
 	}
 	for i := range c.shards {
@@ -366,7 +370,7 @@ func (c *inodeCache) trim() {
 		s.Lock()
 		n := len(s.m)
 		evict(s.m, n-c.most())
-		c.held.Add(int64(len(s.m) - n))
+		c.held.Add(int64(len(s.m)-n) * inodeBytes)
 		s.Unlock()
 	}
 }

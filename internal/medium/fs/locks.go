@@ -92,6 +92,12 @@ func (c *Client) tryLock(ino uint64, l Lock) (changed <-chan struct{}, err error
 	h := heldLock{LockHolder{c, l.Owner, l.Flock}, l}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if c.o.MaxLocks > 0 {
+		defer t.dropIdle(ino, h)
+		if !t.allows(h) {
+			return nil, ErrNoLocks
+		}
+	}
 	if l.Kind != Unlock && slices.ContainsFunc(t.files[ino], func(o heldLock) bool { return o.blocks(&h) }) {
 		return t.changed, ErrLocked
 	}
@@ -112,6 +118,40 @@ func (c *Client) tryLock(ino uint64, l Lock) (changed <-chan struct{}, err error
 	}
 	t.put(ino, h)
 	return nil, nil
+}
+
+// allows reports whether MaxLocks of its client leaves room for a lock. Unlocking a part can
+// split a lock in two; that is allowed up to twice the bound.
+func (t *lockTable) allows(h heldLock) bool {
+	left := h.Client.o.MaxLocks
+	if h.Kind == Unlock {
+		if h.From == 0 && h.To == math.MaxInt64 {
+			return true
+		}
+		left *= 2
+	}
+	for _, list := range t.files {
+		for _, o := range list {
+			if o.Client == h.Client {
+				left--
+			}
+		}
+	}
+	return left > 0
+}
+
+// dropIdle tells the other clients if a holder has no lock in a file. They may keep the file
+// open for it until then, which MaxLocks would not bound.
+func (t *lockTable) dropIdle(ino uint64, h heldLock) {
+	if slices.ContainsFunc(t.files[ino], func(o heldLock) bool { return o.LockHolder == h.LockHolder }) {
+		return
+	}
+	h.From, h.To, h.Kind = 0, math.MaxInt64, Unlock
+	for _, o := range h.Client.f.clients.all() {
+		if o != h.Client && o.o.Lock != nil {
+			_ = o.o.Lock(ino, h.LockHolder, h.Lock) // there was nothing to unlock
+		}
+	}
 }
 
 // restore tells a client what a holder has in the range of a lock that it did not get.
@@ -165,6 +205,9 @@ func (c *Client) LockedBy(ino uint64, l Lock) Lock {
 	h := heldLock{LockHolder{c, l.Owner, l.Flock}, l}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if c.o.MaxLocks > 0 {
+		defer t.dropIdle(ino, h)
+	}
 	for _, o := range t.files[ino] {
 		if o.blocks(&h) {
 			return o.Lock

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/medium/fs/fstest"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
 )
@@ -15,37 +16,38 @@ func TestMemoryIsShared(t *testing.T) {
 	const inodes = 4096
 	m := NewMemory(inodes * inodeBytes * 6)
 	defer m.Close()
-	tables := m.tables
+	const tables = inodes * inodeBytes * 6 * 3 / 8
 	var all [2]*Client
 	for i := range all {
 		all[i] = fresh(t, Options{Memory: m, WriteDelay: time.Hour})
 	}
-	if a, b := all[0].f.table, all[1].f.table; a != tables/4 || b != a/2 {
+	if a, b := all[0].f.table, all[1].f.table; a != tables*2/9 || b != (tables-2*a)*2/9 {
 		t.Errorf("memtables of %d and %d bytes, from %d", a, b, tables)
 	}
 	for i, u := range all {
 		for k := range inodes + 500 {
 			made(t, u, Root, fmt.Sprint(k), modeReg, 0)
 		}
-		if n := u.f.inodes.held.Load(); i == 0 && n < inodes*3/4 {
+		if n := u.f.inodes.held.Used() / inodeBytes; i == 0 && n < inodes*3/4 {
 			t.Errorf("the only busy one has %d inodes of %d", n, inodes)
 		}
 		file := made(t, u, Root, "large", modeReg, 0)
 		for k := range int64(8) {
 			no(t, u.Write(t.Context(), file, make([]byte, 1<<20), k<<20, false))
 		}
-		if n := m.dirty.used.Load(); n > m.dirty.most*3/2+2<<20 {
-			t.Errorf("%d bytes wait in memory, of %d", n, m.dirty.most)
+		if n := m.dirty.Used(); n > m.dirty.Limit()*3/2+2<<20 {
+			t.Errorf("%d bytes wait in memory, of %d", n, m.dirty.Limit())
 		}
 	}
 	all[0].f.inodes.trim()
-	if n := m.inodes.used.Load(); n > inodes+64 {
+	if n := m.inodes.Used() / inodeBytes; n > inodes+64 {
 		t.Errorf("%d inodes are in memory, of %d", n, inodes)
 	}
 	no(t, all[0].f.Close(t.Context()))
 	all[1].f.Abort()
-	if a, b := m.inodes.used.Load(), m.dirty.used.Load(); a != 0 || b != 0 || m.tables != tables {
-		t.Errorf("%d inodes, %d bytes of data and %d of memtables were not given back", a, b, tables-m.tables)
+	table, _ := m.index.TakeMemtable(2)
+	if a, b := m.inodes.Used(), m.dirty.Used(); a != 0 || b != 0 || table != tables*2/9 {
+		t.Errorf("%d bytes of inodes and %d of data were not given back; the next memtable has %d", a, b, table)
 	}
 }
 
@@ -58,7 +60,7 @@ func TestSmallFilesGiveRoom(t *testing.T) {
 		defer v.Close()
 		m := NewMemory(64 << 20)
 		defer m.Close()
-		m.dirty.most = 4 * pageSize
+		m.dirty = budget.NewShare(budget.WriteCache, 4*pageSize)
 		f, err := Open(t.Context(), v.Volume, Options{Memory: m})
 		no(t, err)
 		defer f.Abort()
@@ -66,7 +68,7 @@ func TestSmallFilesGiveRoom(t *testing.T) {
 		for i := range 100 {
 			made(t, u, Root, fmt.Sprint(i), modeReg, 10)
 		}
-		if took := time.Since(begun); took >= roomEvery {
+		if took := time.Since(begun); took >= memoryPoll {
 			t.Errorf("waited for %v", took)
 		}
 	})

@@ -13,8 +13,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/medium/fs/fstest"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
+	"github.com/atollstore/atoll/internal/medium/pebblefs"
 )
 
 // node is an inode of the model.
@@ -49,6 +51,9 @@ type model struct {
 	durable bool // the last operation made all before it so
 	version past // the last that was made
 	skipped int  // directories that were known to be as they were
+
+	faulty   bool // calls may fail
+	uncached bool // the index has no cache
 }
 
 // past is what directories had below them once, and in which era they had changed last.
@@ -199,6 +204,7 @@ func (m *model) name() string { return fmt.Sprintf("n%d", m.rng.IntN(9)) }
 func (m *model) same(err error, want syscall.Errno) bool {
 	m.t.Helper()
 	if got := Errno(err); got != want {
+		m.tolerate(got, want)
 		m.fatal("%s: %v (%v), want %v", m.log[len(m.log)-1], got, err, want)
 	}
 	return want == 0
@@ -490,6 +496,12 @@ func (m *model) compare() {
 	m.note("compare")
 	m.compareUsage()
 	m.compareEras()
+	m.compareTree()
+}
+
+// compareTree reads all names, attributes and data.
+func (m *model) compareTree() {
+	m.t.Helper()
 	for _, n := range m.all(func(*node) bool { return true }) {
 		a, err := m.c.Attr(n.ino)
 		m.same(err, 0)
@@ -509,7 +521,7 @@ func (m *model) compare() {
 			m.compareData(n, 0, a.Size+10)
 			m.compareHoles(n)
 		case modeLink:
-			if s, err := m.c.Readlink(n.ino); err != nil || s != n.target {
+			if s, err := m.c.Readlink(n.ino); m.same(err, 0) && s != n.target {
 				m.fatal("link %d goes to %q (%v), want %q", n.ino, s, err, n.target)
 			}
 		case modeDir:
@@ -578,7 +590,7 @@ func (m *model) compareDir(n *node) {
 	for more := true; more; { // a few at a time
 		left := 3
 		more = false
-		no(m.t, m.c.ReadDirAttr(n.ino, cookie, func(e *Entry, a *Attr) bool {
+		m.same(m.c.ReadDirAttr(n.ino, cookie, func(e *Entry, a *Attr) bool {
 			if left--; left < 0 {
 				more = true
 				return false
@@ -593,7 +605,7 @@ func (m *model) compareDir(n *node) {
 			}
 			names = append(names, e.Name)
 			return true
-		}))
+		}), 0)
 	}
 	slices.Sort(names)
 	if !slices.Equal(names, slices.Sorted(maps.Keys(n.kids))) {
@@ -622,8 +634,10 @@ func (m *model) step() {
 	case n == 10 && m.states != nil:
 		m.note("rest")
 		time.Sleep(3 * time.Second)
-		m.synced()
-		m.keep(true)
+		if !m.faulty {
+			m.synced()
+			m.keep(true)
+		}
 	}
 }
 
@@ -638,8 +652,12 @@ func (m *model) synced() {
 func (m *model) open() {
 	var err error
 	memory := NewMemory(384 << 20)
+	if m.uncached {
+		memory.Close()
+		memory.index = pebblefs.NewMemory(budget.NewCacheShare(budget.FileIndex, 0), budget.NewShare(budget.Memtables, 144<<20))
+	}
 	defer memory.Close()
-	memory.dirty.most, memory.inodes.most = 4<<20, 10
+	memory.dirty, memory.inodes = budget.NewShare(budget.WriteCache, 4<<20), budget.NewCacheShare(budget.Inodes, 10*inodeBytes)
 	m.f, err = Open(m.ctx(), m.v.Volume, Options{Memory: memory, InlineBytes: int64(m.rng.IntN(3)) * 1000, fewHashes: m.few})
 	no(m.t, err)
 	m.c = m.f.Attach(ClientOptions{Hold: m.rng.IntN(2) == 0})
@@ -648,6 +666,13 @@ func (m *model) open() {
 func (m *model) close() {
 	m.c.Close()
 	no(m.t, m.f.Close(m.ctx()))
+}
+
+// check finds no fault and no leak.
+func (m *model) check() {
+	if err := m.f.Check(m.ctx()); err != nil || m.f.Leaked() > 0 {
+		m.fatal("check: %v; %d bytes had leaked", err, m.f.Leaked())
+	}
 }
 
 // crash ends the owner, or the power of all nodes, and looks at what is left: a tree
@@ -662,9 +687,7 @@ func (m *model) crash() {
 		m.v.PowerCut(f.Abort, m.rng)
 	}
 	m.open()
-	if err := m.f.Check(m.ctx()); err != nil {
-		m.fatal("%v", err)
-	}
+	m.check()
 	text := m.text()
 	i := slices.IndexFunc(m.states, func(s state) bool { return s.text == text })
 	if i < 0 {
@@ -766,9 +789,7 @@ func runModel(t *testing.T, seed uint64, steps, most int, crashes bool) {
 		m.step()
 		if i%100 == 99 {
 			m.compare()
-			if err := m.f.Check(m.ctx()); err != nil {
-				m.fatal("%v", err)
-			}
+			m.check()
 		}
 		switch {
 		case crashes && m.rng.IntN(40) == 0:

@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -8,8 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/atollstore/atoll/internal/medium/pebblefs"
 )
@@ -31,8 +30,6 @@ const (
 	// goodRun pages (4 MiB).
 	refillKeys = 256
 	goodRun    = 1024
-	// discardRuns is how many freed runs are discarded together.
-	discardRuns = 16384
 )
 
 // allocator gives out room for data. What it has in hand is in the index, and so
@@ -41,10 +38,13 @@ const (
 type allocator struct {
 	f      *FS
 	mu     sync.Mutex
-	held   []*hold // the last one is given out from
-	cursor int64   // where to look for free runs next
-	freed  atomic.Int64
+	held   []*hold       // the last one is given out from
+	cursor int64         // where to look for free runs next
+	holdAt atomic.Uint64 // number of commits of the index when it last took a run in hand
+	freed  atomic.Int64  // pages that committed batches have freed and that are not discarded yet
 	kick   chan struct{}
+
+	discarding chan struct{} // holds a token while freed pages are discarded
 }
 
 // hold is a run in hand.
@@ -58,6 +58,8 @@ func (a *allocator) init(f *FS) {
 	a.f = f
 	a.kick = make(chan struct{}, 1)
 	a.cursor = dataStart
+	a.discarding = make(chan struct{}, 1)
+	f.index.freed = a.noteFreed
 }
 
 // format makes all the room of a new file system free.
@@ -137,13 +139,27 @@ func (a *allocator) refill() error {
 		b.delete(k)
 		return true, nil
 	})
+	if err != nil {
+		b.cancel()
+		return err
+	}
 	a.put(b, keyFree, run{h.end(), best.n - h.n})
 	a.put(b, keyHeld, h.run)
-	if err = errors.Join(err, b.commit()); err != nil {
+	if err := b.commit(); err != nil {
 		return err
 	}
 	a.held = append(a.held, h)
+	a.holdAt.Store(a.f.index.done.Load())
 	return nil
+}
+
+// syncHolds makes durable which runs are in hand. It comes before their pages are written:
+// else these would be free after a crash and take space all the same.
+func (a *allocator) syncHolds() error {
+	if a.f.index.synced.Load() >= a.holdAt.Load() {
+		return nil
+	}
+	return a.f.index.sync()
 }
 
 // look returns the first good free run from a page on, or the best of those it
@@ -192,7 +208,7 @@ func (a *allocator) last() (r run, err error) {
 		r.n, err = decodeCount(it.Value())
 		r.at = int64(beUint64(it.Key()[1:]))
 	}
-	return r, errors.Join(err, it.Close())
+	return r, cmp.Or(a.f.index.closeIter(it), err)
 }
 
 // used adds to a batch that a run is not the allocator's any more.
@@ -217,12 +233,13 @@ func (a *allocator) settleLocked(r run) {
 // retire forgets the runs in hand of which nothing is left; a.mu is held.
 func (a *allocator) retire() {
 	a.held = slices.DeleteFunc(a.held, func(h *hold) bool {
-		return h.next == h.end() && h.out == 0 && a.release(h.run, nil) == nil
+		return h.next == h.end() && h.out == 0 && a.release(h.run, keyFree, nil) == nil
 	})
 }
 
-// release takes a run out of the hands of the allocator; rest is free.
-func (a *allocator) release(h run, rest []run) error {
+// release takes a run out of the hands of the allocator. The unused rest becomes keyFree, or
+// keyFreed if it may have been written.
+func (a *allocator) release(h run, kind byte, rest []run) error {
 	b := a.f.index.batch()
 	k := key1(keyHeld, uint64(h.at))
 	b.delete(k.one())
@@ -231,10 +248,14 @@ func (a *allocator) release(h run, rest []run) error {
 		b.delete(k)
 		return true, nil
 	})
-	for _, r := range rest {
-		a.put(b, keyFreed, r)
+	if err != nil {
+		b.cancel()
+		return err
 	}
-	return errors.Join(err, b.commit())
+	for _, r := range rest {
+		a.put(b, kind, r)
+	}
+	return b.commit()
 }
 
 // recover frees what was in hand and not used when the file system ended.
@@ -259,10 +280,12 @@ func (a *allocator) recover() error {
 		if err != nil {
 			return err
 		}
-		err = a.release(h, append(rest, run{at, h.end() - at}))
+		err = a.release(h, keyFreed, append(rest, run{at, h.end() - at}))
 	}
-	a.freed.Store(1) // there may be some to discard
-	return err
+	if err != nil {
+		return err
+	}
+	return a.countFreed()
 }
 
 // close gives back what is in hand.
@@ -272,97 +295,11 @@ func (a *allocator) close() error {
 	var err error
 	for _, h := range a.held {
 		if h.out == 0 { // else the next start finds out
-			err = errors.Join(err, a.release(h.run, []run{{h.next, h.end() - h.next}}))
+			err = errors.Join(err, a.release(h.run, keyFree, []run{{h.next, h.end() - h.next}}))
 		}
 	}
 	a.held = nil
 	return err
-}
-
-// free adds to a batch that pages are not used any more. They are given out again
-// when that is durable and the volume has let go of them.
-func (a *allocator) free(b *batch, r run) {
-	a.put(b, keyFreed, r)
-	if a.freed.Add(r.n) > holdPages {
-		select {
-		case a.kick <- struct{}{}:
-		default:
-		}
-	}
-}
-
-// discarder discards what was freed, and keeps totals up to date.
-func (f *FS) discarder() {
-	tick := time.NewTicker(f.opts.WriteDelay)
-	defer tick.Stop()
-	for {
-		select {
-		case <-f.ctx.Done():
-			return
-		case <-tick.C:
-			if err := f.fold(f.ctx); err != nil && f.ctx.Err() == nil {
-				f.log.Warn("totals of directories not brought up to date, will be tried again", "err", err)
-			}
-		case <-f.room.kick:
-		}
-		for f.room.freed.Swap(0) > 0 {
-			more, err := f.discard(f.ctx)
-			if err != nil && f.ctx.Err() == nil {
-				f.log.Warn("freed room not discarded, will be tried again", "err", err)
-			}
-			if more || err != nil {
-				f.room.freed.Add(1)
-			}
-			if err != nil {
-				break
-			}
-		}
-	}
-}
-
-// discard takes freed runs through to the free ones, and tells whether there are
-// more.
-func (f *FS) discard(ctx context.Context) (more bool, err error) {
-	var keys []run
-	err = f.index.scan([]byte{keyFreed}, []byte{keyFreed + 1}, func(k, v []byte) (bool, error) {
-		n, err := decodeCount(v)
-		keys = append(keys, run{int64(beUint64(k[1:])), n})
-		return len(keys) < discardRuns, err
-	})
-	if err != nil || len(keys) == 0 {
-		return false, err
-	}
-	if err := f.index.sync(); err != nil {
-		return false, err
-	}
-	if err := f.epochs.wait(ctx); err != nil { // for reads and writes of before
-		return false, err
-	}
-	joined := make([]run, 0, len(keys))
-	for _, r := range keys {
-		if n := len(joined); n > 0 && joined[n-1].end() == r.at {
-			joined[n-1].n += r.n
-		} else {
-			joined = append(joined, r)
-		}
-	}
-	g, gctx := errgroup.WithContext(ctx)
-	g.SetLimit(8)
-	for _, r := range joined {
-		g.Go(func() error { return f.vol.Discard(gctx, r.at*pageSize, r.n*pageSize, false) })
-	}
-	if err := g.Wait(); err != nil {
-		return false, err
-	}
-	b := f.index.batch()
-	for _, r := range keys {
-		k := key1(keyFreed, uint64(r.at))
-		b.delete(k.one())
-	}
-	for _, r := range joined {
-		f.room.put(b, keyFree, r)
-	}
-	return len(keys) == discardRuns, b.commit()
 }
 
 // epochs tell when all that was under way at some time has ended.
@@ -389,7 +326,15 @@ func (e *epochs) exit(n uint64) { e.active[n&1].Add(-1) }
 func (e *epochs) wait(ctx context.Context) error {
 	e.turn.Lock()
 	defer e.turn.Unlock()
-	n := e.now.Add(1) - 1
+	// A wait that was cancelled has left operations in the epoch that is about to be reused.
+	if err := e.drain(ctx, e.now.Load()+1); err != nil {
+		return err
+	}
+	return e.drain(ctx, e.now.Add(1)-1)
+}
+
+// drain returns when no operation of epoch n is under way.
+func (e *epochs) drain(ctx context.Context, n uint64) error {
 	for e.active[n&1].Load() != 0 {
 		select {
 		case <-ctx.Done():

@@ -3,7 +3,6 @@ package fs
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -24,14 +23,14 @@ type shared struct {
 }
 
 // sharedIn returns the shared runs that overlap a run.
-func sharedIn(from pebble.Reader, r run) (list []shared, err error) {
+func (ix *index) sharedIn(from pebble.Reader, r run) (list []shared, err error) {
 	it, err := from.NewIter(&pebble.IterOptions{LowerBound: []byte{keyShared}, UpperBound: []byte{keyShared + 1}})
 	if err != nil {
-		return nil, err
+		return nil, readError(err)
 	}
 	k := key1(keyShared, uint64(r.at)+1)
 	ok := it.SeekLT(k.one()) // it may begin before
-	if !ok {
+	if !ok && it.Error() == nil {
 		ok = it.First()
 	}
 	for ; ok && err == nil; ok = it.Next() {
@@ -44,7 +43,7 @@ func sharedIn(from pebble.Reader, r run) (list []shared, err error) {
 			list = append(list, s)
 		}
 	}
-	return list, errors.Join(err, it.Error(), it.Close())
+	return list, cmp.Or(ix.closeIter(it), err)
 }
 
 func decodeShared(k, v []byte) (s shared, err error) {
@@ -61,7 +60,7 @@ func decodeShared(k, v []byte) (s shared, err error) {
 // alone tells for how many pages, at most n, a page of the volume has one user; at is -1
 // if it has more, for as many.
 func (f *FS) alone(at, n int64) (int64, int64, error) {
-	list, err := sharedIn(f.index.DB, run{at, n})
+	list, err := f.index.sharedIn(f.index.DB, run{at, n})
 	switch {
 	case err != nil || len(list) == 0:
 		return at, n, err
@@ -78,7 +77,7 @@ func (b *batch) users(r run, by int64, free func(run)) error {
 		b.ix.counts.Lock()
 		b.counts = b.ix.NewIndexedBatch()
 	}
-	list, err := sharedIn(b.counts, r)
+	list, err := b.ix.sharedIn(b.counts, r)
 	if err != nil {
 		return err
 	}
@@ -190,6 +189,9 @@ func (c *Client) refer(ctx context.Context, from uint64, off int64, to uint64, d
 		return 0, nil
 	}
 	f := c.f
+	if err := f.admit(ctx, 2*pageSize); err != nil { // for its extents
+		return 0, err
+	}
 	a, err := f.regular(from)
 	if err != nil {
 		return 0, err
@@ -223,6 +225,9 @@ func (c *Client) refer(ctx context.Context, from uint64, off int64, to uint64, d
 	defer unlock2(a, b)
 	if a.dead || b.dead {
 		return 0, ErrStale
+	}
+	if err := f.forbidIf(b, dst == b.size); err != nil {
+		return 0, err
 	}
 	n = min(n, a.rec.size-off) // what came since is not in the volume
 	if a.inline != nil || b.inline != nil && dst > 0 || n < referPages*pageSize {
@@ -290,5 +295,6 @@ func (f *FS) link(ctx context.Context, a *inode, page int64, b *inode, dst, page
 	if a != b {
 		a.put(batch)
 	}
-	return size, errors.Join(err, batch.commit())
+	batch.note(err)
+	return size, batch.commit()
 }

@@ -38,7 +38,7 @@ func TestCopyShares(t *testing.T) {
 		}
 		want[to] = slices.Clone(data)
 	}
-	list, err := sharedIn(f.index.DB, run{0, 1 << 40})
+	list, err := f.index.sharedIn(f.index.DB, run{0, 1 << 40})
 	no(t, err)
 	if len(list) != 1 || list[0].users != 3 || list[0].n != 769 {
 		t.Fatalf("shared pages: %+v", list)
@@ -68,7 +68,7 @@ func TestCopyShares(t *testing.T) {
 	no(t, u.Unlink(Root, "b"))
 	delete(inos, "b")
 	look()
-	if list, err = sharedIn(f.index.DB, run{0, 1 << 40}); err != nil || len(list) > 0 {
+	if list, err = f.index.sharedIn(f.index.DB, run{0, 1 << 40}); err != nil || len(list) > 0 {
 		t.Fatalf("still shared: %+v, %v", list, err)
 	}
 	u.Close()

@@ -28,6 +28,11 @@ func (c *Client) Allocate(ctx context.Context, ino uint64, mode uint32, off, n i
 	case mode != 0 && mode != KeepSize && mode != PunchHole|KeepSize && mode&^KeepSize != ZeroRange:
 		return ErrUnsupported
 	}
+	if mode&PunchHole == 0 {
+		if err := f.admit(ctx, 2*pageSize); err != nil { // for the pages at its edges
+			return err
+		}
+	}
 	in, err := f.regular(ino)
 	if err != nil {
 		return err
@@ -42,6 +47,9 @@ func (c *Client) Allocate(ctx context.Context, ino uint64, mode uint32, off, n i
 	defer in.mu.Unlock()
 	if in.dead {
 		return ErrStale
+	}
+	if err := f.forbidIf(in, mode&^KeepSize == 0); err != nil {
+		return err
 	}
 	if mode&PunchHole == 0 && n > f.space().Free+in.rec.pages*pageSize {
 		return ErrNoSpace // it could never be filled
@@ -89,10 +97,7 @@ func (f *FS) zero(ctx context.Context, in *inode, off, n int64) error {
 		return nil
 	}
 	b := f.index.batch()
-	if err := f.cut(in, from, to-from, b); err != nil {
-		b.cancel()
-		return err
-	}
+	b.note(f.cut(in, from, to-from, b))
 	in.put(b)
 	return b.commit()
 }
@@ -130,6 +135,9 @@ func (c *Client) Seek(ino uint64, off int64, hole bool) (int64, error) {
 	defer f.release(in)
 	if !in.isReg() {
 		return 0, notRegular(in)
+	}
+	if err := f.index.confirm(nil); err != nil {
+		return 0, err
 	}
 	if off < 0 || off >= in.size {
 		return 0, ErrNoData
@@ -221,20 +229,26 @@ func (c *Client) StatFS(ino uint64) (Space, error) {
 func (f *FS) space() Space {
 	s := Space{Total: f.vol.Size() - dataStart*pageSize, FreeNo: 1 << 40, Files: 1 << 40}
 	s.Free = s.Total
+	s.FreeNo -= f.index.totals.inodes.Load()
+	if !f.vol.ReadOnly() {
+		if total, free := f.vol.Space(); total > 0 {
+			s.Total, s.Free = min(s.Total, total), min(s.Free, free)
+		}
+	}
 	if f.opts.Space != nil {
-		s.Total, s.Free = f.purse.look()
+		total, free := f.purse.look()
+		s.Total, s.Free = min(s.Total, total), min(s.Free, free)
 	}
 	return s
 }
 
-// purse is the room that new data may take. So a program hears of a full disk when it
-// writes, though the data go there later. A part is kept for the index, without which
-// nothing could be deleted.
+// purse is what Options.Space leaves for new data. So a program hears that it is used up when
+// it writes, though the data go to the volume later. A part is kept for the index.
 type purse struct {
 	space func() (total, free int64) // nil: there is enough
 	next  atomic.Int64               // when to ask it again
 	left  atomic.Int64
-	full  atomic.Int64 // until when the disk counts as full, because it refused data
+	stale atomic.Bool // pages were discarded that space may still count
 }
 
 // purseAge is how long what space said counts.
@@ -247,11 +261,8 @@ func (p *purse) look() (total, free int64) {
 	return total - kept, max(free-kept, 0)
 }
 
-// refused tells that there was no room for data a moment ago.
-func (p *purse) refused() bool {
-	t := p.full.Load()
-	return t != 0 && time.Now().UnixNano() < t
-}
+// has reports whether n more bytes fitted when space was asked last.
+func (p *purse) has(n int64) bool { return p.space == nil || p.next.Load() == 0 || p.left.Load() >= n }
 
 // pay takes room for n more bytes; ErrNoSpace if there is none.
 func (p *purse) pay(n int64) error {
@@ -263,7 +274,7 @@ func (p *purse) pay(n int64) error {
 		_, free := p.look()
 		p.left.Store(free)
 	}
-	if p.refused() || p.left.Add(-n) < 0 {
+	if p.left.Add(-n) < 0 {
 		return ErrNoSpace
 	}
 	return nil

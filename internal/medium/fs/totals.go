@@ -113,12 +113,16 @@ func (s *summer) Finish(bool) ([]byte, io.Closer, error) { return s.append(nil),
 
 // totals knows the directories that have something to tell.
 type totals struct {
-	on     bool          // file systems made before there were any have none, until they are upgraded
-	era    atomic.Uint64 // see changes.go
-	rounds epochs        // of batches: what one round counted is folded when all its batches are in
-	mu     sync.Mutex
-	dirs   [2]map[uint64]bool // of this round and of the one that is folded
-	fold   sync.Mutex         // held by who folds
+	on      bool          // file systems made before there were any have none, until they are upgraded
+	era     atomic.Uint64 // see changes.go
+	unsaved atomic.Bool   // the index does not have the era yet
+	saving  sync.Mutex    // held while it gets it
+	rounds  epochs        // of batches: what one round counted is folded when all its batches are in
+	mu      sync.Mutex
+	dirs    [2]map[uint64]bool // of this round and of the one that is folded
+	fold    sync.Mutex         // held by who folds
+
+	inodes atomic.Int64 // that have a name; in memory, so that statfs is exact and waits for nothing
 }
 
 // counted is how an inode counts in the index, and where.
@@ -166,6 +170,7 @@ func (in *inode) count(b *batch) {
 		return
 	}
 	in.told = now
+	b.ix.totals.inodes.Add(now.Files + now.Dirs - was.Files - was.Dirs)
 	less := Usage{}
 	less.add(was.Usage, -1)
 	if now.uid == was.uid {
@@ -258,7 +263,7 @@ func (f *FS) fold(ctx context.Context) error {
 	if n == 0 {
 		return nil
 	}
-	if err := t.rounds.wait(ctx); err != nil {
+	if err := t.rounds.wait(context.WithoutCancel(ctx)); err != nil { // the round has ended in any case
 		return err
 	}
 	t.mu.Lock()
@@ -272,27 +277,25 @@ func (f *FS) fold(ctx context.Context) error {
 		return err
 	}
 	b := f.index.batch()
-	from, to := key1(keyTell, round), key1(keyTell, round+1)
+	from, to := key1(keyTell, 0), key1(keyTell, round+1) // also of rounds that failed
 	b.drop(from.one(), to.one())
 	return b.commit()
 }
 
-// foldAll folds directories, those first that were made last: they are mostly below.
+// foldAll folds directories, those first that were made last: they are mostly below. After an
+// error, dirs has those that are left.
 func (f *FS) foldAll(round uint64, dirs map[uint64]bool) error {
 	for len(dirs) > 0 {
-		list := slices.SortedFunc(maps.Keys(dirs), func(a, b uint64) int { return cmp.Compare(b, a) })
-		next := map[uint64]bool{}
-		for _, dir := range list {
-			delete(next, dir)
+		for _, dir := range slices.SortedFunc(maps.Keys(dirs), func(a, b uint64) int { return cmp.Compare(b, a) }) {
 			up, err := f.foldOne(round, dir)
 			if err != nil {
 				return err
 			}
+			delete(dirs, dir)
 			if up != 0 {
-				next[up] = true
+				dirs[up] = true
 			}
 		}
-		dirs = next
 	}
 	return nil
 }
@@ -304,7 +307,7 @@ func (f *FS) foldOne(round, dir uint64) (up uint64, err error) {
 		return 0, nil
 	}
 	in, err := f.get(dir)
-	if errors.Is(err, atoll.ErrNotExist) {
+	if err == ErrStale {
 		return 0, nil
 	}
 	if err != nil {
@@ -326,8 +329,18 @@ func (f *FS) foldOne(round, dir uint64) (up uint64, err error) {
 	return in.rec.parent, b.commit()
 }
 
-// loadTotals finds out whether there are totals, and folds what a crash left.
+// loadTotals is recoverTotals, and counts the inodes.
 func (f *FS) loadTotals() error {
+	if err := f.recoverTotals(); err != nil || !f.index.totals.on {
+		return err
+	}
+	t, err := f.index.tally(Root)
+	f.index.totals.inodes.Store(1 + t.all.Files + t.all.Dirs)
+	return err
+}
+
+// recoverTotals finds out whether there are totals, and folds what a crash left.
+func (f *FS) recoverTotals() error {
 	t := &f.index.totals
 	t.dirs = [2]map[uint64]bool{{}, {}}
 	_, err := f.index.get([]byte{keyTally})
@@ -348,9 +361,7 @@ func (f *FS) loadTotals() error {
 	if err != nil || f.opts.ReadOnly {
 		return err
 	}
-	if err := f.newEra(); err != nil {
-		return err
-	}
+	f.newEra()
 	dirs, last := map[uint64]bool{}, uint64(0)
 	err = f.index.scan([]byte{keyTell}, []byte{keyTell + 1}, func(k, _ []byte) (bool, error) {
 		last = beUint64(k[1:])

@@ -49,9 +49,14 @@ func (f *FS) loadTrash() error {
 	if err == ErrNotExist {
 		return nil
 	}
-	if a, lerr := f.trash.c.Lookup(Root, TrashDir); lerr == nil {
-		f.trash.dir.Store(a.Ino)
+	if err != nil {
+		return err
 	}
+	a, err := f.trash.c.Lookup(Root, TrashDir)
+	if err == ErrNotExist {
+		return nil
+	}
+	f.trash.dir.Store(a.Ino)
 	return err
 }
 
@@ -79,27 +84,40 @@ func (c *Client) SetTrash(keep time.Duration) error {
 }
 
 // keeps tells whether what is removed from a directory is kept.
-func (f *FS) keeps(dir uint64) bool {
+func (f *FS) keeps(dir uint64) (bool, error) {
 	if f.trash.keep.Load() == 0 {
-		return false
+		return false, nil
 	}
+	if err := f.enter(); err != nil {
+		return false, err
+	}
+	defer f.exit()
 	for trash := f.trash.dir.Load(); dir != Root; {
 		if dir == trash {
-			return false
+			return false, nil
 		}
 		in, err := f.get(dir)
 		if err != nil {
-			return false
+			return false, failure(err)
 		}
 		in.mu.Lock()
 		up := in.rec.parent
 		f.release(in)
 		if up == dir {
-			return false
+			return false, nil
 		}
 		dir = up
 	}
-	return true
+	return true, nil
+}
+
+// failure returns nil for an answer about a file, such as ErrNotExist, which the removal that
+// follows gives too. Any other error must stop that, or it would bypass the trash.
+func failure(err error) error {
+	if answer := (*Error)(nil); errors.As(err, &answer) {
+		return nil
+	}
+	return err
 }
 
 // today returns the directory for what is removed now.
@@ -144,13 +162,16 @@ func buried(parent, ino uint64, name string) string {
 
 // bury gives a file that is about to lose its last name one in the trash.
 func (f *FS) bury(parent uint64, name string) error {
-	if !f.keeps(parent) {
-		return nil
+	if keep, err := f.keeps(parent); !keep {
+		return err
 	}
 	t := &f.trash
 	a, err := t.c.Lookup(parent, name)
 	if err != nil || a.Nlink != 1 || a.Mode&typeMask != modeReg && a.Mode&typeMask != modeLink {
-		return nil // who removes it will say what is wrong
+		return failure(err)
+	}
+	if err := f.unprotected(parent); err != nil {
+		return err
 	}
 	at, err := t.today()
 	if err == nil {
@@ -166,12 +187,12 @@ func (f *FS) bury(parent uint64, name string) error {
 // again; false: it is to be removed.
 func (c *Client) buryDir(parent uint64, name string) (bool, error) {
 	f := c.f
-	if !f.keeps(parent) {
-		return false, nil
+	if keep, err := f.keeps(parent); !keep {
+		return false, err
 	}
 	a, err := f.trash.c.Lookup(parent, name)
 	if err != nil || !a.IsDir() || a.Ino == f.trash.dir.Load() {
-		return false, nil
+		return false, failure(err)
 	}
 	at, err := f.trash.today()
 	if err != nil {
@@ -230,7 +251,7 @@ func (f *FS) janitor() {
 		case <-tick.C:
 		}
 		if err := f.expire(time.Now()); err != nil && f.ctx.Err() == nil {
-			f.log.Warn("trash of a file system not emptied, will be tried again", "err", err)
+			f.log.Warn("trash of a file system not emptied; retrying", "err", err)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"syscall"
@@ -130,6 +131,7 @@ func (f *FS) dropName(b *batch, dir *inode, cookie uint64) {
 	dir.absent = entry{}
 	k := key2(keyEntry, dir.ino, cookie)
 	b.delete(k.two())
+	b.deleted += int64(2 * len(k))
 }
 
 // Lookup returns what a name in a directory means.
@@ -201,7 +203,7 @@ func (c *Client) attr(ino uint64) (Attr, error) {
 	in.mu.Lock()
 	a := in.attr()
 	c.f.release(in)
-	return a, nil
+	return a, c.f.index.confirm(nil)
 }
 
 // Make says what a new inode is like.
@@ -229,6 +231,7 @@ func (c *Client) Make(parent uint64, name string, m Make) (Attr, error) {
 	case m.Mode&typeMask == 0:
 		m.Mode |= modeReg
 	}
+	noSpace := c.admitName(len(m.Target))
 	if err := f.begin(); err != nil {
 		return Attr{}, err
 	}
@@ -246,7 +249,7 @@ func (c *Client) Make(parent uint64, name string, m Make) (Attr, error) {
 	if err != ErrNotExist || dir.gone() {
 		return Attr{}, err
 	}
-	if err := cmpErr(full, f.purse.pay(1)); err != nil && c != f.trash.c { // else nothing could be removed
+	if err := cmp.Or(f.forbid(dir, Immutable), noSpace, full, f.purse.pay(1)); err != nil && c != f.trash.c { // else nothing could be removed
 		return Attr{}, err
 	}
 	b := f.index.batch()
@@ -312,6 +315,9 @@ func (c *Client) Temp(parent uint64, m Make) (Attr, error) {
 		return Attr{}, ErrInvalid
 	}
 	m.Mode |= modeReg
+	if err := c.admitName(0); err != nil {
+		return Attr{}, err
+	}
 	if err := f.begin(); err != nil {
 		return Attr{}, err
 	}
@@ -321,6 +327,9 @@ func (c *Client) Temp(parent uint64, m Make) (Attr, error) {
 		return Attr{}, err
 	}
 	defer f.release(dir)
+	if err := f.forbid(dir, Immutable); err != nil {
+		return Attr{}, err
+	}
 	b := f.index.batch()
 	in, err := f.born(b, dir, m)
 	if err != nil {
@@ -387,6 +396,7 @@ func (c *Client) Link(ino, parent uint64, name string) (Attr, error) {
 	if err := checkName(name); err != nil {
 		return Attr{}, err
 	}
+	noSpace := c.admitName(0)
 	if err := f.begin(); err != nil {
 		return Attr{}, err
 	}
@@ -407,7 +417,7 @@ func (c *Client) Link(ino, parent uint64, name string) (Attr, error) {
 	if in.isDir() {
 		return Attr{}, ErrPerm
 	}
-	full := f.affordName(in, parent)
+	full := cmp.Or(noSpace, f.affordName(in, parent))
 	lock2(in, dir)
 	defer unlock2(in, dir)
 	e, err := f.find(dir, name)
@@ -420,6 +430,9 @@ func (c *Client) Link(ino, parent uint64, name string) (Attr, error) {
 		return Attr{}, ErrTooManyLink
 	case full != nil:
 		return Attr{}, full
+	}
+	if err := cmp.Or(f.forbid(dir, Immutable), f.forbid(in, anyFlag)); err != nil {
+		return Attr{}, err
 	}
 	b := f.index.batch()
 	if in.orphan {
@@ -510,7 +523,8 @@ func (c *Client) remove(parent uint64, name string, wantDir bool) error {
 		return err
 	}
 	b := f.index.batch()
-	switch {
+	switch err = cmp.Or(f.forbid(dir, anyFlag), f.forbid(in, anyFlag)); {
+	case err != nil:
 	case wantDir && !in.isDir():
 		err = ErrNotDir
 	case !wantDir && in.isDir():
@@ -521,7 +535,7 @@ func (c *Client) remove(parent uint64, name string, wantDir bool) error {
 		f.dropName(b, dir, e.cookie)
 		dir.rec.entries--
 		dir.touch(true, true)
-		err = f.unname(in, dir, b)
+		b.note(f.unname(in, dir, b))
 		dir.put(b)
 	}
 	if err == nil {
@@ -563,6 +577,9 @@ func (f *FS) unname(in, dir *inode, b *batch) error {
 		return f.destroy(in, b)
 	}
 	in.bare(b)
+	if in.rec.pages > 0 || len(in.segs) > 0 {
+		f.reaper.unlinked.Store(time.Now().UnixNano())
+	}
 	return nil
 }
 
@@ -585,9 +602,11 @@ func (f *FS) destroy(in *inode, b *batch) error {
 	if in.rec.flags&flagXattrs != 0 {
 		from, to := key1(keyAttr, in.ino), key1(keyAttr, in.ino+1)
 		b.drop(from.one(), to.one())
+		b.deleted += entryBytes // a guess that costs no read
 	}
 	k := key1(keyInode, in.ino)
 	b.delete(k.one())
+	b.deleted += int64(recordSize + len(in.inline))
 	if in.orphan {
 		in.named(b)
 	}
@@ -604,6 +623,22 @@ const (
 
 // Rename moves an entry, at one moment for everyone and for crashes.
 func (c *Client) Rename(parent uint64, name string, newParent uint64, newName string, flags uint32) error {
+	return c.renameLeaving(parent, name, newParent, newName, flags, nil)
+}
+
+// RenameWhiteout is Rename that leaves a whiteout of overlayfs under the old name, at the same
+// moment: a character device with the number 0, owned by uid and gid.
+func (c *Client) RenameWhiteout(parent uint64, name string, newParent uint64, newName string, flags, uid, gid uint32) error {
+	if flags&RenameExchange != 0 {
+		return ErrInvalid
+	}
+	if err := c.admitName(0); err != nil {
+		return err
+	}
+	return c.renameLeaving(parent, name, newParent, newName, flags, &Make{Mode: syscall.S_IFCHR, UID: uid, GID: gid})
+}
+
+func (c *Client) renameLeaving(parent uint64, name string, newParent uint64, newName string, flags uint32, whiteout *Make) error {
 	defer c.f.did(opRename, time.Now())
 	f := c.f
 	if flags&^uint32(RenameNoReplace|RenameExchange) != 0 || flags == RenameNoReplace|RenameExchange {
@@ -615,13 +650,15 @@ func (c *Client) Rename(parent uint64, name string, newParent uint64, newName st
 	if flags == 0 && f.trash.keep.Load() != 0 {
 		a, err := f.trash.c.Lookup(parent, name)
 		if err == nil && !a.IsDir() && (parent != newParent || name != newName) {
-			err = f.bury(newParent, newName)
+			if err = f.unprotected(parent, a.Ino); err == nil {
+				err = f.bury(newParent, newName)
+			}
 		}
 		if err != nil {
 			return err
 		}
 	}
-	return c.rename(parent, name, newParent, newName, move{f: f, exchange: flags&RenameExchange != 0, noReplace: flags&RenameNoReplace != 0})
+	return c.rename(parent, name, newParent, newName, move{f: f, exchange: flags&RenameExchange != 0, noReplace: flags&RenameNoReplace != 0, whiteout: whiteout})
 }
 
 // rename is Rename with what else a move may be.
@@ -632,15 +669,20 @@ func (c *Client) rename(parent uint64, name string, newParent uint64, newName st
 		return err
 	}
 	defer f.end()
+	if m.whiteout != nil {
+		if err := cmp.Or(f.afford(f.ctx, parent, m.whiteout.UID, 0, 1), f.purse.pay(1)); err != nil {
+			return err
+		}
+	}
 	m.name, m.newName = name, newName
 	if err := m.lock(parent, newParent); err != nil {
 		return err
 	}
 	same := m.in == m.victim
 	b := f.index.batch()
-	err := m.check()
+	err := cmp.Or(m.check(), m.permitted())
 	if err == nil && !same {
-		err = m.do(b)
+		b.note(m.do(b))
 	}
 	if err == nil {
 		err = b.commit()
@@ -671,6 +713,8 @@ type move struct {
 	name, newName       string
 	exchange, noReplace bool
 	empty               bool // it has to be an empty directory
+
+	whiteout *Make // what is made under the old name, or nil
 
 	from, to   *inode // directories
 	in, victim *inode // victim is nil if the new name is free
@@ -864,6 +908,14 @@ func (m *move) do(b *batch) error {
 		m.shift(b, m.victim, m.to, m.from)
 		m.victim.touch(false, true)
 		m.victim.put(b)
+	} else if m.whiteout != nil {
+		left, err := f.born(b, m.from, *m.whiteout)
+		if err != nil {
+			return err
+		}
+		f.enterName(b, m.from, m.e.cookie, m.name, left)
+		left.put(b)
+		m.to.rec.entries++
 	} else {
 		f.dropName(b, m.from, m.e.cookie)
 		m.from.rec.entries--

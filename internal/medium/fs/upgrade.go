@@ -29,7 +29,7 @@ func (f *FS) upgrade(ctx context.Context) error {
 		u.b.cancel()
 		return cmpErr(err, u.err)
 	}
-	return errors.Join(u.b.commit(), f.index.sync())
+	return u.b.commit()
 }
 
 // upgrader counts what is in a file system.

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/medium/volume"
 )
@@ -33,12 +35,14 @@ const (
 // dirtyList is the inodes with something that is not in the index yet, the oldest
 // first.
 type dirtyList struct {
-	bytes part // of memory in segs
+	bytes *budget.Part // of memory in segs
 	kick  chan struct{}
 	mu    sync.Mutex
 	queue []dirtyInode
 	busy  map[*inode]int // taken from the queue, and not written yet
 	room  chan struct{}  // closed when memory was given back
+
+	refused atomic.Int64 // until when nothing is admitted, because the volume refused data that were
 }
 
 type dirtyInode struct {
@@ -73,11 +77,11 @@ func (d *dirtyList) wake() {
 }
 
 // most returns how many bytes may be in memory.
-func (d *dirtyList) most() int64 { return min(d.bytes.most(), dirtyMost) }
+func (d *dirtyList) most() int64 { return min(d.bytes.Limit(), dirtyMost) }
 
 // ripe reports whether so much of what may be in memory is there that it is to be written
 // whatever its age.
-func (d *dirtyList) ripe() bool { return d.bytes.Load() > d.most()/4 }
+func (d *dirtyList) ripe() bool { return d.bytes.Used() > d.most()/4 }
 
 // eased tells writers that wait that there may be room.
 func (d *dirtyList) eased() {
@@ -117,7 +121,8 @@ func (f *FS) writer() {
 		case <-tick.C:
 		case <-f.dirty.kick:
 		}
-		for f.ctx.Err() == nil {
+		f.updateClaim()
+		for f.ctx.Err() == nil && f.Err() == nil {
 			all := f.dirty.ripe()
 			list := f.dirty.take(time.Now().Add(-f.opts.WriteDelay), all)
 			if len(list) == 0 {
@@ -127,7 +132,7 @@ func (f *FS) writer() {
 				f.dirty.wake() // another one helps
 			}
 			if err := f.writeList(f.ctx, list); err != nil && f.ctx.Err() == nil {
-				f.log.Warn("data not written, will be tried again", "err", err)
+				f.log.Warn("data not written; retrying", "err", err)
 				select {
 				case <-f.ctx.Done():
 				case <-time.After(f.opts.WriteDelay):
@@ -147,8 +152,8 @@ func (f *FS) syncer() {
 			return
 		case <-tick.C:
 		}
-		if f.index.sync() != nil {
-			return // the index has stopped, which Err tells
+		if f.index.sync() != nil && f.Err() != nil {
+			return
 		}
 	}
 }
@@ -286,6 +291,9 @@ type flight struct {
 // writeOut writes what inodes have in memory to the volume, and then the index.
 // The caller holds the token of each.
 func (f *FS) writeOut(ctx context.Context, ins []*inode) error {
+	if !f.index.Prepared() && f.index.prepare() != nil {
+		return f.index.confirm(nil) // only access times can be in memory, and reading needs no space
+	}
 	epoch := f.epochs.enter()
 	var few [8]piece
 	pieces := few[:0]
@@ -304,12 +312,18 @@ func (f *FS) writeOut(ctx context.Context, ins []*inode) error {
 		in.mu.Unlock()
 	}
 	pieces, err := f.place(pieces, fresh)
+	if err == nil && fresh > 0 {
+		err = f.room.syncHolds()
+	}
 	if err == nil {
-		err = f.send(ctx, pieces)
+		err = storageError(f.send(volume.Admitted(ctx), pieces))
 	}
 	if errors.Is(err, atoll.ErrNoSpace) {
-		f.purse.full.Store(time.Now().Add(2 * f.opts.WriteDelay).UnixNano()) // it is tried again before
+		f.dirty.refused.Store(time.Now().Add(2 * f.opts.WriteDelay).UnixNano()) // it is tried again before
+	} else if err == nil && len(pieces) > 0 {
+		f.dirty.refused.Store(0)
 	}
+	sent := err == nil
 	f.epochs.exit(epoch)
 	j := 0
 	for i, in := range ins {
@@ -317,13 +331,14 @@ func (f *FS) writeOut(ctx context.Context, ins []*inode) error {
 		for j < len(pieces) && pieces[j].in == in {
 			j++
 		}
-		err = errors.Join(err, flights[i].err, f.land(in, flights[i], pieces[from:j], err == nil))
+		err = errors.Join(err, flights[i].err, f.land(in, flights[i], pieces[from:j], sent && flights[i].err == nil))
 	}
 	for _, p := range pieces {
 		p.buf.Release()
 	}
 	if len(pieces) > 0 {
 		f.dirty.eased()
+		f.updateClaim()
 	}
 	return err
 }
@@ -408,9 +423,10 @@ func (f *FS) send(ctx context.Context, pieces []piece) error {
 		p := &pieces[0]
 		return f.vol.Write(ctx, p.buf, p.bytes(), p.at*pageSize, false)
 	}
-	g, ctx := errgroup.WithContext(ctx)
+	// A failure does not cancel the writes under way: their pages are freed when this returns.
+	g, going := errgroup.WithContext(ctx)
 	g.SetLimit(parallelWrites)
-	for len(pieces) > 0 {
+	for len(pieces) > 0 && going.Err() == nil {
 		n, size := 1, pieces[0].n
 		for n < len(pieces) && size+pieces[n].n <= joinedWrite/pageSize && max(pieces[n-1].n, pieces[n].n) <= smallWrite/pageSize {
 			size += pieces[n].n
@@ -424,7 +440,10 @@ func (f *FS) send(ctx context.Context, pieces []piece) error {
 		g.Go(func() error { return f.vol.WriteRuns(ctx, runs) })
 		pieces = pieces[n:]
 	}
-	return g.Wait()
+	if err := g.Wait(); err != nil || len(pieces) == 0 {
+		return err
+	}
+	return ctx.Err()
 }
 
 // land enters into the index what was written of an inode, if it was.
@@ -435,7 +454,6 @@ func (f *FS) land(in *inode, fl flight, pieces []piece, ok bool) error {
 		return nil
 	}
 	b := f.index.batch()
-	var err error
 	if !ok || in.dead { // the room goes back, and the data stay in memory
 		for _, s := range in.segs {
 			s.taken, s.flying = false, false
@@ -447,10 +465,10 @@ func (f *FS) land(in *inode, fl flight, pieces []piece, ok bool) error {
 			}
 		}
 	} else {
-		err = f.record(in, fl, pieces, b)
+		b.note(f.record(in, fl, pieces, b))
 	}
-	err = errors.Join(err, b.commit())
-	if !in.dead && (len(in.segs) > 0 || in.size != in.rec.size) {
+	err := b.commit()
+	if !in.dead && (len(in.segs) > 0 || in.size != in.rec.size || in.attrs && !ok) {
 		f.dirty.add(in)
 	}
 	in.mu.Unlock()
@@ -540,75 +558,4 @@ func (f *FS) fsync(ctx context.Context, in *inode) error {
 		}
 	}
 	return f.index.sync()
-}
-
-// reaper deletes inodes without a name when nobody uses them any more.
-type reaper struct {
-	kick chan struct{}
-	mu   sync.Mutex
-	list []uint64
-}
-
-func (r *reaper) init() { r.kick = make(chan struct{}, 1) }
-
-func (r *reaper) add(ino uint64) {
-	r.mu.Lock()
-	r.list = append(r.list, ino)
-	r.mu.Unlock()
-	select {
-	case r.kick <- struct{}{}:
-	default:
-	}
-}
-
-func (f *FS) reap() {
-	for {
-		select {
-		case <-f.ctx.Done():
-			return
-		case <-f.reaper.kick:
-		}
-		if err := f.reapAll(); err != nil && f.ctx.Err() == nil {
-			f.log.Warn("deleted files keep their room until the next start", "err", err)
-		}
-	}
-}
-
-// reapAll deletes what is listed.
-func (f *FS) reapAll() error {
-	f.reaper.mu.Lock()
-	list := f.reaper.list
-	f.reaper.list = nil
-	f.reaper.mu.Unlock()
-	for _, ino := range list {
-		in, err := f.get(ino)
-		if errors.Is(err, atoll.ErrNotExist) {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-		in.mu.Lock()
-		if !in.dead {
-			in.told = counted{} // since it has no name
-			b := f.index.batch()
-			err = errors.Join(f.destroy(in, b), b.commit())
-		}
-		in.mu.Unlock()
-		f.put(in)
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// dropOrphans deletes what had no name when the file system ended.
-func (f *FS) dropOrphans() error {
-	from, to := []byte{keyOrphan}, []byte{keyOrphan + 1}
-	err := f.index.scan(from, to, func(k, _ []byte) (bool, error) {
-		f.reaper.list = append(f.reaper.list, beUint64(k[1:]))
-		return true, nil
-	})
-	return errors.Join(err, f.reapAll())
 }

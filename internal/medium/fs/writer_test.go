@@ -24,9 +24,9 @@ func TestWritesBeginEarly(t *testing.T) {
 	for off := int64(0); off < most/2; off += 1 << 20 {
 		no(t, u.Write(ctx, a.Ino, make([]byte, 1<<20), off, false))
 	}
-	for end := time.Now().Add(time.Minute); f.dirty.bytes.Load() > most/4; <-time.After(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); f.dirty.bytes.Used() > most/4; <-time.After(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Errorf("%d bytes wait in memory", f.dirty.bytes.Load())
+			t.Errorf("%d bytes wait in memory", f.dirty.bytes.Used())
 			break
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/host/hosttest"
+	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/node"
 	"github.com/atollstore/atoll/internal/stream"
@@ -29,7 +30,7 @@ import (
 // Cluster is a catalog and storage nodes. Its methods may be called
 // concurrently; tests fail at once when one of them cannot do its work.
 type Cluster struct {
-	Memory *catalog.Memory
+	Memory *kv.Memory
 
 	t       testing.TB
 	id      atoll.UUID
@@ -56,7 +57,7 @@ type member struct {
 func NewCluster(t testing.TB, n int) *Cluster {
 	t.Helper()
 	c := &Cluster{stop: make(chan struct{}), t: t, id: atoll.UUID{1}, log: slog.New(slog.DiscardHandler)}
-	c.Memory = catalog.NewMemory(catalog.MemoryOptions{Delay: func(string) time.Duration { return time.Duration(c.slow.Load()) }})
+	c.Memory = kv.NewMemory(kv.MemoryOptions{Delay: func(string) time.Duration { return time.Duration(c.slow.Load()) }})
 	if testing.Verbose() {
 		c.log = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelInfo}))
 	}

@@ -19,7 +19,7 @@ import (
 // after a restore or in a clone; so each has an id, drawn by chance.
 
 // Diff calls fn with each key that begins with letter and differs between two stores of
-// OpenStore, in order, until it returns false. A value is nil where there is none; key and values
+// an Index, in order, until it returns false. A value is nil where there is none; key and values
 // are valid during the call. Both stores may be written meanwhile, and must stay open.
 //
 // It reads what was written or compacted in either since they were the same, and the end of

@@ -27,7 +27,7 @@ type branch struct {
 
 func openBranch(t *testing.T, fs *vfs.MemFS, model map[string]string, readOnly bool) *branch {
 	w := &branch{t: t, fs: fs, model: model}
-	o := &pebble.Options{ReadOnly: readOnly, FormatMajorVersion: pebble.FormatNewest, Logger: quiet{}}
+	o := &pebble.Options{ReadOnly: readOnly, FormatMajorVersion: pebble.FormatNewest}
 	o.FS = errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpFileReadAt {
 			w.reads.Add(1)
@@ -35,10 +35,10 @@ func openBranch(t *testing.T, fs *vfs.MemFS, model map[string]string, readOnly b
 		return nil
 	}))
 	o.Levels[0].BlockSize, o.TargetFileSizes[0] = 128, 16<<10
-	var err error
-	w.DB, err = pebblefs.OpenStore("x", o)
+	x, err := pebblefs.OpenIndexOn(o.FS, pebblefs.IndexOptions{Pebble: o})
 	check(t, err)
-	t.Cleanup(func() { check(t, w.Close()) })
+	w.DB = x.DB
+	t.Cleanup(func() { check(t, x.Close(context.Background())) })
 	return w
 }
 

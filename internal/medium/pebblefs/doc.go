@@ -19,13 +19,20 @@
 //	    durable, and the data of that file.
 //	P2  Blocks of a removed file are used again only when the removal is durable
 //	    and they were discarded, so that what was never written reads as zeros.
-//	P3  After a write failed, memory and volume may differ. From then on nothing
-//	    reaches the volume any more, which therefore holds what a crash at that
-//	    moment would have left. Pebble is told that all went well, for it ends the
-//	    process otherwise; so nothing may be acknowledged before Err was asked.
-//	    Index.Commit does so.
+//	P3  After a write failed, nothing reaches the volume any more, which therefore
+//	    holds what a crash at that moment would have left. Pebble cannot survive an
+//	    error from its log or manifest, so files are kept in memory from then on and
+//	    read back as written, and the error comes from Err: nothing is acknowledged
+//	    before that was asked, as Index does. Only a compaction gets its write errors,
+//	    and one that finds no space is retried without stopping the index.
 //	P4  The volume acknowledges only durable writes (writethrough).
+//	P5  An index writes nothing between its opening and Prepare, so it can be read
+//	    without free space. Prepare takes effect with one write, that of the table.
+//	P6  All writes are volume.Admitted; users admit operations before they commit.
+//	    A write that finds no space tries again as volume.Freeing (reserve.go).
+//	    The index claims the space that its flushes and due compactions need, and
+//	    compacts deleted records away unasked (upkeep.go, reclaim.go).
 //
-// Locks: FS.log (a channel) before FS.mu; FS.mu is for memory work only. Each
+// Locks: FS.deferral, FS.log (a channel), FS.mu; FS.mu is for memory work only. Each
 // file has one writer at a time.
 package pebblefs

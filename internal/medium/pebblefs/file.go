@@ -2,10 +2,12 @@ package pebblefs
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -21,7 +23,6 @@ type file struct {
 	ino         *inode
 	name        string
 	read, write bool
-	hot         bool  // a write-ahead log
 	readAt      int64 // for Read
 	writeAt     int64 // for Write
 	closed      bool
@@ -50,9 +51,7 @@ func (f *file) Close() error {
 		return nil
 	}
 	if !ino.dirty {
-		if cap(ino.win) >= flushBytes+atoll.BlockSize {
-			f.fs.mu.window = ino.win[:0]
-		}
+		freeWindow(ino.win)
 		ino.win = nil
 	}
 	f.fs.free(ino)
@@ -129,6 +128,9 @@ func (ino *inode) memory(at int64) (p []byte, next int64) {
 			next = min(next, from)
 		}
 	}
+	for _, r := range ino.retained {
+		look(int64(r.first)*atoll.BlockSize, r.data)
+	}
 	for _, w := range ino.flying {
 		look(int64(w.first)*atoll.BlockSize, w.buf.Bytes())
 	}
@@ -161,16 +163,48 @@ func (f *file) WriteAt(p []byte, off int64) (int, error) {
 	if !f.write || off < 0 {
 		return 0, pathError("write", f.name, os.ErrInvalid)
 	}
+	defer f.unlock(f.lock())
 	ctx, cancel := f.fs.wait()
 	defer cancel()
-	return len(p), f.fs.fail(f.put(ctx, p, off))
+	if err := f.report(f.put(ctx, p, off)); err != nil {
+		return 0, err
+	}
+	return len(p), nil
 }
 
-func (f *file) put(ctx context.Context, p []byte, off int64) error {
-	if err := acquire(ctx, f.ino.writer); err != nil {
+// lock makes the caller the file's only writer, and returns the argument of unlock.
+// Whoever it waits for has a deadline.
+func (f *file) lock() (deferred bool) {
+	if deferred = f.fs.deferral.on.Load(); deferred {
+		f.fs.deferral.hold(1)
+	}
+	f.ino.writer <- struct{}{}
+	return deferred
+}
+
+func (f *file) unlock(deferred bool) {
+	<-f.ino.writer
+	if deferred {
+		f.fs.deferral.sem.Release(1)
+	}
+}
+
+// report returns what Pebble is to hear of an error in writing the file (P3). Lack of
+// space for an expendable file does not stop the FS.
+func (f *file) report(err error) error {
+	if !f.ino.expendable || !errors.Is(err, atoll.ErrNoSpace) && !errors.Is(err, errCancelled) {
+		f.fs.failure.set(err)
+	}
+	if f.ino.expendable {
 		return err
 	}
-	defer func() { <-f.ino.writer }()
+	return nil
+}
+
+// errCancelled ends a compaction that the index will not wait for.
+var errCancelled = fmt.Errorf("compaction cancelled: %w", atoll.ErrClosed)
+
+func (f *file) put(ctx context.Context, p []byte, off int64) error {
 	for len(p) > 0 {
 		if err := f.position(ctx, off); err != nil {
 			return err
@@ -186,6 +220,18 @@ func (f *file) put(ctx context.Context, p []byte, off int64) error {
 	return nil
 }
 
+// window is the memory of a file that is written in long pieces.
+type window [flushBytes + atoll.BlockSize]byte
+
+// windows holds free windows. Like the pools of buffers it is one for the process.
+var windows = sync.Pool{New: func() any { return new(window) }}
+
+func freeWindow(win []byte) {
+	if cap(win) == len(window{}) {
+		windows.Put((*window)(win[:cap(win)]))
+	}
+}
+
 // fill copies to the window, which reaches up to off, as much as it may hold.
 func (fs *FS) fill(ino *inode, p []byte, off int64) int {
 	fs.mu.Lock()
@@ -193,14 +239,10 @@ func (fs *FS) fill(ino *inode, p []byte, off int64) int {
 	at := int(off - ino.winAt)
 	n := min(len(p), max(flushBytes-at, 0)+atoll.BlockSize)
 	if to := at + n; to > len(ino.win) {
-		room := to
-		if to > flushBytes/16 { // it will be long: copied once
-			room = flushBytes + atoll.BlockSize
+		if to > flushBytes/16 && cap(ino.win) < len(window{}) { // it will be long: copied once
+			ino.win = append(windows.Get().(*window)[:0], ino.win...)
 		}
-		if w := fs.mu.window; room > to && cap(ino.win) < room && w != nil {
-			ino.win, fs.mu.window = append(w, ino.win...), nil
-		}
-		ino.win = slices.Grow(ino.win, room-len(ino.win))[:to]
+		ino.win = slices.Grow(ino.win, to-len(ino.win))[:to]
 	}
 	copy(ino.win[at:], p[:n])
 	ino.dirty = true
@@ -248,17 +290,15 @@ func (f *file) Sync() error {
 	ctx, cancel := f.fs.wait()
 	defer cancel()
 	if f.ino.dir || !f.write {
-		return f.fs.fail(f.fs.commit(ctx))
+		f.fs.commit(ctx)
+		return nil
 	}
-	return f.fs.fail(f.sync(ctx))
+	return f.report(f.sync(ctx))
 }
 
 func (f *file) sync(ctx context.Context) error {
 	ino := f.ino
-	if err := acquire(ctx, ino.writer); err != nil {
-		return err
-	}
-	defer func() { <-ino.writer }()
+	defer f.unlock(f.lock())
 	if err := f.flush(ctx, true); err != nil {
 		return err
 	}
@@ -271,7 +311,8 @@ func (f *file) sync(ctx context.Context) error {
 		f.fs.queue(op{code: opSize, id: ino.id, size: ino.size})
 	}
 	f.fs.mu.Unlock()
-	return f.fs.commit(ctx)
+	f.fs.commit(ctx)
+	return f.fs.Err()
 }
 
 // landed waits until pieces of the file that p overlaps, or all if p is nil, are
@@ -323,7 +364,12 @@ func (f *file) flush(ctx context.Context, all bool) error {
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()
 	whole := n - n%atoll.BlockSize
-	ino.win = append(ino.win[:0], ino.win[whole:]...)
+	if old := ino.win; all && cap(old) == len(window{}) { // a log stays open, and may be idle for long
+		ino.win = append(make([]byte, 0, 4*atoll.BlockSize), old[whole:]...)
+		freeWindow(old)
+	} else {
+		ino.win = append(old[:0], old[whole:]...)
+	}
 	ino.winAt += int64(whole)
 	ino.dirty = !all && len(ino.win) > 0
 	return nil
@@ -348,22 +394,28 @@ func (f *file) completeBlock(ctx context.Context) error {
 	return nil
 }
 
-// send gives a piece its place and writes it: at once, or in the background.
+// send gives a piece its place and writes it: at once, or in the background. A piece
+// that does not reach the volume is retained, unless the file is expendable.
 func (f *file) send(ctx context.Context, p *piece, wait bool) error {
 	fs, ino := f.fs, f.ino
 	if err := f.landed(p); err != nil {
-		return err
+		return f.finish(p, err)
 	}
-	runs, err := fs.place(ino, p.first, p.blocks(), f.hot)
+	if ino.expendable && fs.closing.Load() {
+		return f.finish(p, errCancelled)
+	}
+	if fs.inMemory() {
+		return f.finish(p, errInMemory)
+	}
+	runs, err := fs.place(ino, p.first, p.blocks(), ino.hot)
 	if err != nil {
-		return err
+		return f.finish(p, err)
 	}
 	if wait {
-		defer p.buf.Release()
-		return fs.writeRuns(ctx, p, runs)
+		return f.finish(p, fs.writeRuns(ctx, p.buf, p.buf.Bytes(), runs))
 	}
 	if err := acquire(ctx, fs.slots); err != nil {
-		return err
+		return f.finish(p, err)
 	}
 	fs.mu.Lock()
 	ino.flying = append(ino.flying, p)
@@ -371,33 +423,47 @@ func (f *file) send(ctx context.Context, p *piece, wait bool) error {
 	fs.wg.Go(func() {
 		ctx, cancel := fs.wait()
 		defer cancel()
-		err := fs.writeRuns(ctx, p, runs)
+		err := fs.writeRuns(ctx, p.buf, p.buf.Bytes(), runs)
 		<-fs.slots
-		fs.mu.Lock()
-		defer fs.mu.Unlock()
-		ino.flying = slices.DeleteFunc(ino.flying, func(o *piece) bool { return o == p })
-		p.buf.Release()
-		if err != nil {
-			ino.failed = err
-		}
-		fs.free(ino)
-		fs.mu.landed.Broadcast()
+		_ = f.finish(p, err) // the file's next write or sync returns it
 	})
 	return nil
 }
 
-// writeRuns makes a piece durable where it belongs.
-func (fs *FS) writeRuns(ctx context.Context, p *piece, runs []extent) error {
-	at := 0
+// errInMemory is the outcome of a piece that was not sent to the volume.
+var errInMemory = fmt.Errorf("the index is not writing: %w", errCancelled)
+
+// finish takes the outcome of writing a piece, and returns it if the file is expendable.
+func (f *file) finish(p *piece, err error) error {
+	fs, ino := f.fs, f.ino
+	if err != errInMemory {
+		_ = f.report(err) // before anyone sees that the piece has landed
+	}
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if err != nil && ino.expendable {
+		ino.failed = err
+	} else if err != nil {
+		ino.retain(p)
+	}
+	ino.flying = slices.DeleteFunc(ino.flying, func(o *piece) bool { return o == p })
+	p.buf.Release()
+	fs.free(ino)
+	fs.mu.landed.Broadcast()
+	return ino.failed
+}
+
+// writeRuns makes data, which lie in buf unless that is nil, durable in the runs.
+func (fs *FS) writeRuns(ctx context.Context, buf *host.Buffer, data []byte, runs []extent) error {
 	for _, e := range runs {
 		n := int(e.blocks) * atoll.BlockSize
-		if fs.Err() != nil {
-			return nil // (P3)
+		if err := fs.Err(); err != nil {
+			return err
 		}
-		if err := fs.vol.Write(ctx, p.buf, p.buf.Bytes()[at:at+n], int64(e.page)*atoll.BlockSize, true); err != nil {
+		if err := fs.write(ctx, buf, data[:n], int64(e.page)*atoll.BlockSize); err != nil {
 			return fmt.Errorf("write file: %w", err)
 		}
-		at += n
+		data = data[n:]
 	}
 	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/volume"
@@ -29,10 +30,16 @@ type Options struct {
 	// CheckpointBytes is how long the journal may grow before the table is written
 	// anew; 0 means 1 MiB. It is at least twice as long as the table.
 	CheckpointBytes int64
-	// Timeout bounds each operation that waits for the volume; 0 means three
-	// times atoll.RequestTimeout. vfs.FS knows no contexts.
+	// Timeout bounds each operation that waits for the volume; 0 means 15
+	// times atoll.RequestTimeout, more than the volume of a file system waits for a lost
+	// quorum. vfs.FS knows no contexts.
 	Timeout time.Duration
-	Log     *slog.Logger
+	// Deferred keeps all changes in memory until Prepare, so that opening needs no
+	// free space (P5).
+	Deferred bool
+	// Failed, if not nil, is called with what Err will return. It must not block.
+	Failed func(error)
+	Log    *slog.Logger
 }
 
 // FS is a file system in a volume. It implements vfs.FS; all methods may be called
@@ -49,11 +56,14 @@ type FS struct {
 	alive   context.Context // of writes; ended by Abort
 	abort   context.CancelFunc
 	wg      sync.WaitGroup
-	broken  atomic.Pointer[error]
+
+	failure  *failure
+	deferral deferral
+	closing  atomic.Bool  // expendable files cannot be written
+	squeezed atomic.Int64 // when a write last needed the last reserve, in Unix nanoseconds
 
 	mu struct {
-		sync.RWMutex        // memory work only; guards inodes too
-		window       []byte // for the next long file; nil if there is none
+		sync.RWMutex // memory work only; guards inodes too
 		landed       sync.Cond
 		tree         *tree
 		pending      []byte   // operations that are not in the journal
@@ -77,20 +87,23 @@ func Open(ctx context.Context, vol *volume.Volume, opts Options) (*FS, error) {
 		opts.CheckpointBytes = 1 << 20
 	}
 	if opts.Timeout == 0 {
-		opts.Timeout = 3 * atoll.RequestTimeout
+		opts.Timeout = 15 * atoll.RequestTimeout
 	}
 	if opts.Log == nil {
 		opts.Log = slog.New(slog.DiscardHandler)
 	}
 	fs := &FS{vol: vol, opts: opts, log: make(chan struct{}, 1), slots: make(chan struct{}, 8), kick: make(chan struct{}, 1)}
+	fs.failure = newFailure(opts.Log, opts.Failed)
+	fs.deferral.sem = semaphore.NewWeighted(allWriters)
+	fs.deferral.on.Store(opts.Deferred && !vol.ReadOnly())
 	fs.mu.locks = map[string]bool{}
 	fs.mu.landed.L = &fs.mu.RWMutex
-	fs.alive, fs.abort = context.WithCancel(context.Background())
-	err := fs.start(ctx)
-	if err != nil {
+	fs.alive, fs.abort = context.WithCancel(volume.Admitted(context.Background()))
+	if err := fs.start(volume.Admitted(ctx)); err != nil {
+		fs.abort()
 		return nil, fmt.Errorf("open index in volume: %w", err)
 	}
-	fs.done, fs.stop = context.WithCancel(context.Background())
+	fs.done, fs.stop = context.WithCancel(fs.alive)
 	if !vol.ReadOnly() {
 		fs.wg.Go(fs.run)
 	}
@@ -113,11 +126,10 @@ func (fs *FS) start(ctx context.Context) error {
 	if err := fs.trimLogs(ctx); err != nil || fs.vol.ReadOnly() {
 		return err
 	}
-	if fs.journal.generation == 0 {
+	if fs.journal.generation == 0 && fs.Prepared() {
 		if err := fs.writeTable(ctx); err != nil {
 			return err
 		}
-		return fs.Err()
 	}
 	return fs.findTrash(ctx)
 }
@@ -175,25 +187,12 @@ func (fs *FS) findTrash(ctx context.Context) error {
 
 // Err returns why nothing reaches the volume any more, nil while all is well (P3).
 // What Pebble answered counts only if it is nil afterwards.
-func (fs *FS) Err() error {
-	if p := fs.broken.Load(); p != nil {
-		return *p
-	}
-	return nil
-}
-
-// fail notes that a write failed, and returns nil, which is what Pebble is to hear.
-func (fs *FS) fail(err error) error {
-	if err != nil && fs.broken.CompareAndSwap(nil, &err) && !errors.Is(err, atoll.ErrClosed) {
-		fs.opts.Log.Warn("index stopped; it has to be opened again", "err", err)
-	}
-	return nil
-}
+func (fs *FS) Err() error { return fs.failure.err() }
 
 // Abort keeps everything that comes after from the volume: for an owner that has
 // lost its lease. Close is still to be called.
 func (fs *FS) Abort() {
-	_ = fs.fail(fmt.Errorf("index: %w", atoll.ErrClosed))
+	fs.failure.set(fmt.Errorf("index: %w", atoll.ErrClosed))
 	fs.abort() // what is under way may never end
 }
 
@@ -204,30 +203,71 @@ func (fs *FS) wake() {
 	}
 }
 
-// run discards what removed files leave.
+const (
+	// removeDelay is how long a removal waits for a sync to make it durable.
+	removeDelay = 100 * time.Millisecond
+	// discardRetry is the pause after a discard that failed.
+	discardRetry = time.Second
+)
+
+// run makes removals durable, and discards what removed files leave.
 func (fs *FS) run() {
+	var retry <-chan time.Time
 	for {
 		select {
 		case <-fs.done.Done():
 			return
+		case <-fs.failure.done:
+			return
 		case <-fs.kick:
+		case <-retry:
 		}
-		fs.mu.Lock()
-		trash := fs.mu.trash
-		fs.mu.trash = nil
-		fs.mu.Unlock()
-		for _, s := range trash {
-			ctx, cancel := context.WithTimeout(fs.done, fs.opts.Timeout)
-			err := fs.discard(ctx, s)
-			cancel()
-			if err != nil {
-				break // the next open finds it
-			}
-			fs.mu.Lock()
-			fs.mu.room.give(s)
-			fs.mu.Unlock()
+		fs.commitRemovals()
+		if retry = nil; !fs.emptyTrash() {
+			retry = time.After(discardRetry)
 		}
 	}
+}
+
+// commitRemovals commits removals that no sync follows, as in an idle index.
+func (fs *FS) commitRemovals() {
+	fs.mu.RLock()
+	none := len(fs.mu.gone) == 0
+	fs.mu.RUnlock()
+	if none || fs.inMemory() {
+		return
+	}
+	select {
+	case <-fs.done.Done():
+	case <-time.After(removeDelay):
+		ctx, cancel := fs.wait()
+		defer cancel()
+		fs.commit(ctx)
+	}
+}
+
+// emptyTrash discards what no file has, and reports whether it got to the end.
+func (fs *FS) emptyTrash() bool {
+	fs.mu.Lock()
+	trash := fs.mu.trash
+	fs.mu.trash = nil
+	fs.mu.Unlock()
+	for i, s := range trash {
+		ctx, cancel := fs.wait()
+		err := fs.discard(ctx, s)
+		cancel()
+		fs.mu.Lock()
+		if err == nil {
+			fs.mu.room.give(s)
+		} else {
+			fs.mu.trash = append(fs.mu.trash, trash[i:]...)
+		}
+		fs.mu.Unlock()
+		if err != nil {
+			return false
+		}
+	}
+	return true
 }
 
 func (fs *FS) discard(ctx context.Context, s span) error {
@@ -264,7 +304,7 @@ func (fs *FS) free(ino *inode) {
 }
 
 // Close makes all operations and the data of all files durable, unless the FS was
-// aborted. Files must be closed before; the volume stays open. It returns what
+// aborted or never prepared. Files must be closed before; the volume stays open. It returns what
 // Err does.
 func (fs *FS) Close(ctx context.Context) error {
 	fs.mu.Lock()
@@ -281,20 +321,17 @@ func (fs *FS) Close(ctx context.Context) error {
 	}
 	fs.mu.Unlock()
 	defer fs.abort()
-	defer fs.wg.Wait()
-	defer fs.stop()
-	if fs.vol.ReadOnly() {
-		return nil
-	}
-	for _, ino := range dirty {
-		f := &file{fs: fs, ino: ino, read: true, write: true}
-		if err := f.sync(ctx); err != nil {
-			return err
+	defer context.AfterFunc(ctx, fs.Abort)()
+	if !fs.vol.ReadOnly() && !fs.inMemory() {
+		ctx := volume.Admitted(ctx)
+		for _, ino := range dirty {
+			f := &file{fs: fs, ino: ino, read: true, write: true}
+			_ = f.report(f.sync(ctx)) // Err has what matters
 		}
+		fs.commit(ctx)
 	}
-	if err := fs.commit(ctx); err != nil {
-		return err
-	}
+	fs.stop()
+	fs.wg.Wait()
 	return fs.Err()
 }
 
@@ -323,6 +360,7 @@ func (fs *FS) changeLocked(o op) (*inode, error) {
 	}
 	if gone != nil {
 		fs.mu.gone = append(fs.mu.gone, gone)
+		fs.wake()
 	}
 	fs.queue(o)
 	if o.code == opCreate {
@@ -341,11 +379,12 @@ func (fs *FS) spill(err error) error {
 	}
 	ctx, cancel := fs.wait()
 	defer cancel()
-	return fs.fail(fs.commit(ctx))
+	fs.commit(ctx)
+	return nil
 }
 
 // Create implements vfs.FS.
-func (fs *FS) Create(name string, _ vfs.DiskWriteCategory) (vfs.File, error) {
+func (fs *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	name = clean(name)
 	fs.mu.Lock()
 	if d := fs.mu.tree.names[name]; d != nil && d.dir {
@@ -355,6 +394,7 @@ func (fs *FS) Create(name string, _ vfs.DiskWriteCategory) (vfs.File, error) {
 	ino, err := fs.changeLocked(op{code: opCreate, name: name})
 	var f *file
 	if err == nil {
+		ino.expendable = category == "pebble-compaction"
 		f = fs.open(ino, name, true, true)
 	}
 	fs.mu.Unlock()
@@ -369,7 +409,10 @@ func (fs *FS) open(ino *inode, name string, read, write bool) *file {
 	if !ino.dir {
 		ino.opens++
 	}
-	return &file{fs: fs, ino: ino, name: path.Base(name), read: read, write: write, hot: isLog(name)}
+	if write {
+		ino.hot = isLog(name)
+	}
+	return &file{fs: fs, ino: ino, name: path.Base(name), read: read, write: write}
 }
 
 // isLog tells write-ahead logs by their names.

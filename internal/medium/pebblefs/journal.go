@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/volume"
 )
 
 const (
@@ -51,13 +52,22 @@ func (fs *FS) take() list {
 	return l
 }
 
-// commit makes all operations before the call durable. Those who come while
-// another one writes share the next write.
-func (fs *FS) commit(ctx context.Context) error {
+// commit makes all operations before the call durable, or stops the FS. Those who come
+// while another one writes share the next write. Before Prepare it does nothing.
+func (fs *FS) commit(ctx context.Context) {
+	if !fs.inMemory() {
+		fs.failure.set(fs.writePending(ctx))
+	}
+}
+
+func (fs *FS) writePending(ctx context.Context) (err error) {
 	if err := acquire(ctx, fs.log); err != nil {
 		return err
 	}
-	defer func() { <-fs.log }()
+	defer func() {
+		fs.failure.set(err) // before the next writer finds nothing pending
+		<-fs.log
+	}()
 	fs.mu.Lock()
 	l := fs.take()
 	fs.mu.Unlock()
@@ -88,7 +98,7 @@ func (fs *FS) writeOps(ctx context.Context, ops []byte) error {
 }
 
 // writeTable writes the table to the region that is not in force, which it is
-// from then on. fs.log is held.
+// from then on. After an error only another writeTable may follow. fs.log is held.
 func (fs *FS) writeTable(ctx context.Context) error {
 	j := &fs.journal
 	fs.mu.Lock()
@@ -96,12 +106,15 @@ func (fs *FS) writeTable(ctx context.Context) error {
 	p := fs.mu.tree.encode(j.generation + 1)
 	fs.mu.Unlock()
 	if len(p) > maxTable {
-		return fs.fail(fmt.Errorf("write table of %d bytes: %w", len(p), atoll.ErrTooLarge))
+		return fmt.Errorf("write table of %d bytes: %w", len(p), atoll.ErrTooLarge)
 	}
 	old := *j
 	next := journal{region: regionBytes - j.region, generation: j.generation + 1, table: blocksOf(len(p)) * atoll.BlockSize}
 	next.at = next.region + next.table
 	if err := fs.writeRaw(ctx, p, next.region); err != nil {
+		fs.mu.Lock()
+		fs.mu.gone = append(fs.mu.gone, l.gone...)
+		fs.mu.Unlock()
 		return err
 	}
 	*j = next
@@ -109,12 +122,18 @@ func (fs *FS) writeTable(ctx context.Context) error {
 	if old.generation == 0 {
 		return nil
 	}
-	return fs.discard(ctx, span{old.region, old.at})
+	if err := fs.discard(ctx, span{old.region, old.at}); !errors.Is(err, atoll.ErrNoSpace) {
+		return err
+	}
+	return nil // the old generation does no harm
 }
 
 // Raise keeps programs out from now on that know only version 2 of the format: for an
 // index with something in it that these would not understand.
 func (fs *FS) Raise(ctx context.Context) error {
+	fs.deferral.hold(1)
+	defer fs.deferral.sem.Release(1)
+	ctx = volume.Admitted(ctx)
 	if err := acquire(ctx, fs.log); err != nil {
 		return err
 	}
@@ -123,23 +142,20 @@ func (fs *FS) Raise(ctx context.Context) error {
 	old := fs.mu.tree.version
 	fs.mu.tree.version = newest
 	fs.mu.Unlock()
-	if old == newest {
-		return nil
-	}
-	if err := fs.writeTable(ctx); err != nil {
-		return err
+	if old != newest && fs.Prepared() { // else Prepare writes the table
+		fs.failure.set(fs.writeTable(ctx))
 	}
 	return fs.Err()
 }
 
 // writeRaw makes p durable at a place of the volume, filled up to whole blocks.
 func (fs *FS) writeRaw(ctx context.Context, p []byte, at int64) error {
-	if fs.Err() != nil {
-		return nil // (P3)
+	if err := fs.Err(); err != nil {
+		return err
 	}
 	p = append(p, make([]byte, blocksOf(len(p))*atoll.BlockSize-int64(len(p)))...)
-	if err := fs.vol.Write(ctx, nil, p, at, true); err != nil {
-		return fs.fail(fmt.Errorf("write table of files: %w", err))
+	if err := fs.write(ctx, nil, p, at); err != nil {
+		return fmt.Errorf("write table of files: %w", err)
 	}
 	return nil
 }

@@ -60,7 +60,7 @@ func (r *room) take(n int64) (span, error) {
 		}
 	}
 	if best < 0 {
-		return span{}, fmt.Errorf("the index has no room left: %w", atoll.ErrNoSpace)
+		return span{}, fmt.Errorf("the index is out of space: %w", atoll.ErrNoSpace)
 	}
 	f := &r.free[best]
 	got := span{f.from, min(f.to, f.from+n)}

@@ -2,23 +2,41 @@ package pebblefs
 
 import (
 	"context"
+	"fmt"
+	"math"
+	"runtime/debug"
 	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
-// OpenStore is pebble.Open as all media want it, for keys whose first byte tells what they are.
-// It changes o.
-func OpenStore(dir string, o *pebble.Options) (*pebble.DB, error) {
-	s := &scheduler{busy: true} // Open would wait for a compaction that began meanwhile
-	o.Experimental.CompactionScheduler, o.Experimental.SpanPolicyFunc = s, tablesByLetter
-	o.BlockPropertyCollectors = []func() pebble.BlockPropertyCollector{newTableID}
-	db, err := pebble.Open(dir, o)
-	if err == nil && !o.ReadOnly {
-		s.Done()
+// openStore is pebble.Open as all media want it, for keys whose first byte tells what they
+// are. Compactions wait for x.scheduler.resume.
+func (x *Index) openStore(o *pebble.Options) (err error) {
+	defer func() {
+		if p := recover(); p != nil { // Pebble answers some damaged logs and manifests so
+			x.failure.log.Error("index panicked on opening; restore a version", "err", p, "stack", string(debug.Stack()))
+			err = fmt.Errorf("%v: %w", p, atoll.ErrCorrupt)
+		}
+	}()
+	if o.FormatMajorVersion == pebble.FormatDefault {
+		o.FormatMajorVersion = pebble.FormatNewest
 	}
-	return db, err
+	o.Logger, o.EventListener = pebbleLog{x.failure}, x.listener()
+	o.Experimental.CompactionScheduler, o.Experimental.SpanPolicyFunc = &x.scheduler, tablesByLetter
+	o.BlockPropertyCollectors = []func() pebble.BlockPropertyCollector{newTableID}
+	// Pebble would hold writers, and Close behind them, until a compaction succeeds, which
+	// may be never. Index.throttle does it instead.
+	if x.upkeep.stopAt = o.L0StopWritesThreshold; x.upkeep.stopAt <= 0 {
+		x.upkeep.stopAt = 12
+	}
+	x.upkeep.compactAt = max(o.L0CompactionThreshold, 2)
+	o.L0StopWritesThreshold = math.MaxInt32
+	x.DB, err = pebble.Open(indexDir, o)
+	return err
 }
 
 // tablesByLetter keeps keys of different first bytes in different tables. Else a counter that
@@ -36,13 +54,13 @@ const (
 	flushWait = 5 * time.Second
 )
 
-// Shorten has a writable store make tables of what it would read from its log when it is opened
+// Shorten has the index make tables of what it would read from its log when it is opened
 // again, be that here or at another server. It waits some seconds at most; others go on meanwhile.
-func Shorten(ctx context.Context, db *pebble.DB) {
-	if db.Metrics().WAL.Size < replayed {
+func (x *Index) Shorten(ctx context.Context) {
+	if x.readOnly || !x.Prepared() || x.Err() != nil || x.Metrics().WAL.Size < replayed {
 		return
 	}
-	done, err := db.AsyncFlush()
+	done, err := x.AsyncFlush()
 	if err != nil {
 		return // then it is read from the log
 	}
@@ -63,7 +81,26 @@ type scheduler struct {
 	mu      sync.Mutex
 	busy    bool
 	refused bool // one has asked since
+	running bool // not paused
 	closed  bool
+}
+
+// pause lets no compaction begin until resume.
+func (s *scheduler) pause() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running = false
+}
+
+// resume lets compactions begin. The caller holds no lock of Pebble.
+func (s *scheduler) resume() {
+	s.mu.Lock()
+	offer := !s.running && !s.busy
+	s.running, s.busy = true, s.busy || offer
+	s.mu.Unlock()
+	if offer {
+		s.Done()
+	}
 }
 
 func (s *scheduler) Register(_ int, db pebble.DBForCompaction) { s.db = db }
@@ -78,7 +115,7 @@ func (s *scheduler) Unregister() {
 func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.busy || s.closed {
+	if s.busy || s.closed || !s.running {
 		s.refused = true
 		return false, nil
 	}
@@ -101,7 +138,7 @@ func (s *scheduler) Done() {
 func (s *scheduler) offer(anyway bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.busy, s.refused = (anyway || s.refused) && !s.closed, false
+	s.busy, s.refused = (anyway || s.refused) && s.running && !s.closed, false
 	if s.busy {
 		s.granting.Add(1)
 	}

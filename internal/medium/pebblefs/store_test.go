@@ -28,20 +28,20 @@ func check(t *testing.T, errs ...error) {
 func TestOpenStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := vfs.NewMem()
-		db, err := pebblefs.OpenStore("x", &pebble.Options{FS: fs, DisableAutomaticCompactions: true})
+		db, err := pebblefs.OpenIndexOn(fs, pebblefs.IndexOptions{Pebble: &pebble.Options{DisableAutomaticCompactions: true}})
 		check(t, err)
 		for i := range 8 {
 			check(t, db.Set([]byte("C"), nil, nil), db.Set(fmt.Append(nil, "K", i), nil, nil), db.Flush())
 		}
-		check(t, db.Close())
-		db, err = pebblefs.OpenStore("x", &pebble.Options{FS: fs})
+		check(t, db.Close(t.Context()))
+		db, err = pebblefs.OpenIndexOn(fs, pebblefs.IndexOptions{})
 		check(t, err)
 		synctest.Wait()
 		if n := db.Metrics().Levels[0].Sublevels; n > 1 {
 			t.Errorf("%d tables lie above one another", n)
 		}
 		levels, err := db.SSTables()
-		check(t, err, db.Close())
+		check(t, err, db.Close(t.Context()))
 		for _, tables := range levels {
 			for _, table := range tables {
 				if table.Smallest.UserKey[0] != table.Largest.UserKey[0] {

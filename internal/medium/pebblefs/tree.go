@@ -39,7 +39,11 @@ type inode struct {
 	winAt  int64    // a multiple of the block size
 	dirty  bool     // win holds bytes that are not in the volume
 	flying []*piece // on their way there
-	failed error    // of one of these
+
+	retained   []retained // blocks that are in memory only, oldest first (P3, P5)
+	hot        bool       // a write-ahead log
+	expendable bool       // the output of a compaction, which Pebble can do without
+	failed     error      // why an expendable file is incomplete
 }
 
 func newInode(id uint64) *inode {

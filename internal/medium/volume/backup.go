@@ -255,7 +255,13 @@ func (j *job) quiet(ctx context.Context) error {
 			return err
 		}
 	}
-	return j.v.gate.drain(ctx)
+	if err := j.v.gate.drain(ctx); err != nil {
+		return err
+	}
+	if j.v.uncertain.some.Load() { // since lockEvent looked; a replay would put it into the version
+		return errUncertain
+	}
+	return nil
 }
 
 // raiseFences raises those of all volumes with pages in memory at one moment.
@@ -354,7 +360,7 @@ func (j *job) allowed(ctx context.Context) (err error) {
 		return err
 	}
 	if p := st.Named(j.event.Name); p != nil {
-		return fmt.Errorf("version %q is there already, it is version %d: %w", p.Name, p.Number, atoll.ErrExist)
+		return fmt.Errorf("version %q already exists as version %d: %w", p.Name, p.Number, atoll.ErrExist)
 	}
 	return nil
 }
@@ -412,6 +418,6 @@ func (j *job) disown(ctx context.Context) {
 	}
 	j.v.hist.mu.Unlock()
 	if err := j.v.deleteVersion(ctx, j.event.Number, true); err != nil && !errors.Is(err, atoll.ErrNotExist) {
-		j.v.log.WarnContext(ctx, "version of a group that failed not deleted", "ver", j.event.Number, "err", err)
+		j.v.log.WarnContext(ctx, "version of a failed group snapshot not deleted", "ver", j.event.Number, "err", err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 )
 
 // Cache keeps blocks that were read, by their place in the log, so that what it
@@ -70,6 +71,14 @@ func NewCache(bytes int64) *Cache {
 	return c
 }
 
+// CacheFrom returns a cache that takes its size from a pool.
+func CacheFrom(p *budget.Pool) *Cache {
+	share := p.Share(budget.Blocks)
+	c := NewCache(share.Ceiling())
+	share.SetCache(c)
+	return c
+}
+
 // Bytes returns how much memory the cache may use.
 func (c *Cache) Bytes() int64 {
 	if c == nil {
@@ -101,10 +110,13 @@ func (c *Cache) Resize(bytes int64) {
 		return
 	}
 	n := int(min(max(bytes, 1<<20)/atoll.BlockSize/cacheShards, int64(c.shards[0].most)))
+	limit := int64(n) * cacheShards * atoll.BlockSize
+	if c.limit.Swap(limit) == limit {
+		return
+	}
 	for i := range c.shards {
 		c.shards[i].resize(n)
 	}
-	c.limit.Store(int64(n) * cacheShards * atoll.BlockSize)
 }
 
 // get copies a block to dst if the cache has it.
@@ -247,5 +259,7 @@ func (s *cacheShard) resize(limit int) {
 		s.slabs[i] = nil
 	}
 	s.slabs = s.slabs[:min(len(s.slabs), (len(s.slots)+slabBlocks-1)/slabBlocks)]
-	s.hand = 0
+	if s.hand >= len(s.slots) {
+		s.hand = 0
+	}
 }

@@ -232,10 +232,10 @@ func (c *checker) use(loc atoll.Location, n int, what string, idx uint64) error 
 	s.blocks += n
 	for b := int(loc.Block()); n > 0; b, n = b+1, n-1 {
 		if loc.Ordinal() == 0 || b >= atoll.MaxSegmentBlocks {
-			return fmt.Errorf("%s %d lies at %v, which is nowhere: %w", what, idx, loc, atoll.ErrCorrupt)
+			return fmt.Errorf("%s %d points to %v, which does not exist: %w", what, idx, loc, atoll.ErrCorrupt)
 		}
 		if s.used[b>>6]&(1<<(b&63)) != 0 {
-			return fmt.Errorf("%s %d lies at %v, which holds something else: %w", what, idx, loc, atoll.ErrCorrupt)
+			return fmt.Errorf("%s %d points to %v, which holds other data: %w", what, idx, loc, atoll.ErrCorrupt)
 		}
 		s.used[b>>6] |= 1 << (b & 63)
 	}
@@ -335,7 +335,7 @@ func (c *checker) page(number, page uint64, loc, was atoll.Location, size int64,
 		return nil
 	}
 	if from.data(loc) || !to.data(loc) {
-		return fmt.Errorf("page %d lies at %v, between %v and %v was expected: %w", page, loc, from.at, to.at, atoll.ErrCorrupt)
+		return fmt.Errorf("page %d is at %v, expected between %v and %v: %w", page, loc, from.at, to.at, atoll.ErrCorrupt)
 	}
 	return c.use(loc, 1, "page", page)
 }

@@ -15,7 +15,7 @@ import (
 const (
 	// Pauses of the background checkpoint after an error.
 	ckptRetryMin = time.Second
-	ckptRetryMax = 30 * time.Second
+	ckptRetryMax = 4 * time.Second // reads and writes may be waiting for it
 )
 
 // recover loads the root and replays the log behind it.
@@ -83,6 +83,7 @@ func (v *Volume) replay(ctx context.Context, r medium.Record) error {
 		if err := v.pages.prepare(ctx, pageNo(r.Key), r.Aux); err != nil {
 			return err
 		}
+		v.noteDiscard(r.Aux)
 		v.pages.clear(pageNo(r.Key), r.Aux)
 	case kindResize:
 		size, old := int64(r.Key), v.size.Load()
@@ -127,14 +128,20 @@ func (v *Volume) replayData(ctx context.Context, r medium.Record, pages uint64, 
 
 // checkpoints runs checkpoints in the background when the log has grown.
 func (v *Volume) checkpoints() {
+	defer v.reclaim.discards.Stop()
 	rest := ckptRetryMin
 	for {
 		select {
 		case <-v.ckptKick:
+		case <-v.reclaim.discards.C:
+			v.reclaim.timed.Store(false)
+			if v.reclaim.discarded.Load() >= max(discardBytes, 8*v.dirtyMap()) {
+				v.reclaim.force.Store(true)
+			}
 		case <-v.ctx.Done():
 			return
 		}
-		if !v.checkpointDue() {
+		if !v.reclaim.force.Swap(false) && !v.checkpointDue() {
 			continue
 		}
 		err := v.checkpoint(v.ctx)
@@ -142,14 +149,19 @@ func (v *Volume) checkpoints() {
 			rest = ckptRetryMin
 			continue
 		}
-		v.log.WarnContext(v.ctx, "checkpoint put off", "err", err, "dur", rest)
+		v.log.WarnContext(v.ctx, "checkpoint postponed", "err", err, "dur", rest)
 		timer := time.NewTimer(rest)
 		select {
 		case <-timer.C:
 		case <-v.ctx.Done():
 		}
 		timer.Stop()
-		rest = min(2*rest, ckptRetryMax)
+		if !errors.Is(err, atoll.ErrNoSpace) { // space may be back at any moment
+			rest = min(2*rest, ckptRetryMax)
+		}
+		if v.uncertain.some.Load() {
+			v.kickCheckpoint()
+		}
 	}
 }
 
@@ -158,7 +170,7 @@ func (v *Volume) checkpoints() {
 // one to be reclaimed.
 func (v *Volume) checkpointDue() bool {
 	v.pages.mu.Lock()
-	dirty, crowded := v.pages.t.dirtyBytes(), v.pages.t.crowded(v.pages.limit)
+	dirty, crowded := v.pages.t.dirtyBytes(), v.pages.t.crowded(v.pages.limit())
 	v.pages.mu.Unlock()
 	logged, limit := v.logBytes.Load(), max(v.opts.CheckpointBytes, 8*dirty)
 	urgent := v.reclaim.urgent.Load()
@@ -170,7 +182,7 @@ func (v *Volume) checkpointDue() bool {
 	case v.store.Waiting() > v.opts.CheckpointBytes:
 		limit = 0
 	}
-	return crowded || logged > limit
+	return crowded || logged > limit || v.uncertain.some.Load()
 }
 
 // Checkpoint makes the present map the one that the next Open begins with, so
@@ -230,7 +242,10 @@ func (v *Volume) checkpointLocked(ctx context.Context, stop func() error) error 
 			return err
 		}
 	}
-	begun, logged := time.Now(), v.logBytes.Load()
+	v.reclaim.working.Add(1)
+	defer v.reclaim.working.Add(-1)
+	begun, logged, uncertain := time.Now(), v.logBytes.Load(), v.uncertain.count()
+	discarded := v.reclaim.discarded.Load()
 	ver, mark, err := v.freeze(ctx, nil)
 	if err != nil {
 		return err
@@ -254,6 +269,8 @@ func (v *Volume) checkpointLocked(ctx context.Context, stop func() error) error 
 		return fmt.Errorf("checkpoint volume %v: %w", v.id, err)
 	}
 	v.hist.doubt.Store(false)
+	v.uncertain.resolve(uncertain)
+	v.reclaim.discarded.Add(-discarded)
 	v.checkpointed(begun, logged)
 	return nil
 }
@@ -263,7 +280,10 @@ func (v *Volume) checkpointLocked(ctx context.Context, stop func() error) error 
 // that own one alone holds is counted apart from then on. The checkpoint token
 // is held.
 func (v *Volume) freeze(ctx context.Context, doom *horizon) (*version, medium.Mark, error) {
-	mark := v.store.Mark()
+	mark := v.store.Mark(ctx)
+	if err := ctx.Err(); err != nil {
+		return nil, mark, fmt.Errorf("mark the log of volume %v: %w: %w", v.id, atoll.ErrTimeout, err)
+	}
 	// What was in the log before the mark must be in the map (V2).
 	if err := v.gate.drain(ctx); err != nil {
 		return nil, mark, err
@@ -288,7 +308,7 @@ func (v *Volume) finish(ver *version, root bool) {
 	m := v.pages
 	m.mu.Lock()
 	ver.t.finish(ver, root)
-	m.t.evict(m.limit)
+	m.t.evict(m.limit())
 	m.mu.Unlock()
 }
 

@@ -79,7 +79,7 @@ func (v *Volume) compact(ctx context.Context, from ...atoll.Ordinal) (moved atol
 			return moved, err
 		}
 	}
-	return 0, fmt.Errorf("compact segments %v of volume %v: versions came and went meanwhile: %w", from, v.id, atoll.ErrBusy)
+	return 0, fmt.Errorf("compact segments %v of volume %v: its versions changed meanwhile: %w", from, v.id, atoll.ErrBusy)
 }
 
 // cargoAtOnce is in how many segments cargo looks at once: each is many small reads.

@@ -57,7 +57,7 @@
 //	    while that is in doubt, they wait.
 //	V5  A flush returns nil only when every write acknowledged before it is in
 //	    the log. A flush that failed never turns into one that did not, unless
-//	    the pages are kept and were written after all (no space, busy).
+//	    the pages are kept and were written after all (after a temporary error).
 //	V6  Events (backups, restores) enter manifests in the order of the log; a few
 //	    may be in the log only. None comes after one of which it is not known
 //	    whether it is there: a checkpoint comes first. When that is a restore, or
@@ -69,6 +69,11 @@
 //	    present state lets go of counts as freed only if the removal succeeds.
 //	V9  Outside of a commit the medium's counts are those of its manifest.
 //	V10 When Close succeeds, writes and discards that it refused have changed nothing.
+//	V11 A write or discard that failed and may be in the log makes its pages uncertain
+//	    until a checkpoint has passed it. Reads of them and events wait for that, and
+//	    discards of them are logged even where the map has holes.
+//
+// Admission, the reserves and waiting for reclaim follow E1 to E7 of docs/internals/space.md.
 //
 // A leaf whose pages are one run could collapse into its node's entry. It does
 // not: the run would lose the pages' check bits, and since batch headers

@@ -25,7 +25,7 @@ func (v *Volume) recode(ctx context.Context) time.Duration {
 		v.log.DebugContext(ctx, "segments not encoded for want of nodes", "err", err)
 		return easyRest
 	case err != nil:
-		v.log.WarnContext(ctx, "segments not encoded; will be tried again", "err", err)
+		v.log.WarnContext(ctx, "segments not encoded; retrying", "err", err)
 	case did:
 		return 0
 	}

@@ -123,6 +123,9 @@ func (v *Volume) flattenLeaf(ctx context.Context, p pageNo, buf **host.Buffer) e
 			i++
 			continue
 		}
+		if err := v.Admit(ctx, int64(j-i)*atoll.BlockSize); err != nil {
+			return err
+		}
 		b := host.Alloc((j - i) * atoll.BlockSize) // writeback keeps it
 		err := v.readPages(ctx, p+pageNo(i), b.Bytes())
 		if err == nil {
@@ -151,6 +154,6 @@ func (v *Volume) detach(ctx context.Context) {
 		}
 	}
 	if err := v.store.Detach(ctx); err != nil && ctx.Err() == nil {
-		v.log.WarnContext(ctx, "ancestors not given up; will be tried again", "err", err)
+		v.log.WarnContext(ctx, "ancestors not released; retrying", "err", err)
 	}
 }

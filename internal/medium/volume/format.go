@@ -167,7 +167,8 @@ func encodeRoot(r rootInfo, top []topEntry) []byte {
 			set++
 		}
 	}
-	marks := (len(top) + 7) / 8
+	n := max(len(top), nodesFor(uint64(r.Size/atoll.BlockSize)))
+	marks := (n + 7) / 8
 	p := make([]byte, rootFixed+marks+set*rootEntry)
 	le.PutUint32(p, magicRoot)
 	p[4] = formatVersion
@@ -177,7 +178,7 @@ func encodeRoot(r rootInfo, top []topEntry) []byte {
 	le.PutUint64(p[8:], uint64(r.Medium))
 	le.PutUint64(p[16:], uint64(r.Size))
 	le.PutUint32(p[24:], r.Epoch)
-	le.PutUint32(p[28:], uint32(len(top)))
+	le.PutUint32(p[28:], uint32(n))
 	le.PutUint64(p[32:], uint64(r.Mapped))
 	le.PutUint32(p[40:], uint32(set))
 	le.PutUint64(p[48:], r.Event)
@@ -218,6 +219,11 @@ func decodeRoot(p []byte) (rootInfo, []topEntry, error) {
 	marks := (n + 7) / 8
 	if n > maxTop || set > n || len(p) != rootFixed+marks+set*rootEntry || CheckSize(r.Size) != nil {
 		return bad("its counts make no sense")
+	}
+	if n == nodesFor(uint64(r.Size/atoll.BlockSize)) { // the holes at the end follow from the size
+		for n > 0 && p[rootFixed+(n-1)/8]&(1<<((n-1)%8)) == 0 {
+			n--
+		}
 	}
 	top := make([]topEntry, n)
 	q := p[rootFixed+marks:]

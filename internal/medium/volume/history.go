@@ -120,7 +120,7 @@ func (v *Volume) lockEvent(ctx context.Context, what string) error {
 		return err
 	}
 	err := v.check(what, 0, 0, true)
-	if err == nil && v.hist.doubt.Load() {
+	if err == nil && (v.hist.doubt.Load() || v.uncertain.some.Load()) {
 		if err = v.Settled(ctx); err == nil {
 			err = v.checkpointLocked(ctx, nil)
 		}
@@ -377,7 +377,7 @@ func (v *Volume) settler() {
 // settle tries until it is done, or the lease or the volume ends.
 func (v *Volume) settle(p *pending) bool {
 	begun := time.Now()
-	ok := v.persist("version not settled; will be tried again", func() error {
+	ok := v.persist("version not checkpointed; retrying", func() error {
 		begun = time.Now()
 		return v.trySettle(v.ctx, p)
 	}, "ver", p.v.Number)
@@ -397,7 +397,7 @@ func (v *Volume) settle(p *pending) bool {
 // dispel makes sure that what is in doubt did not happen. The checkpoint token
 // is held.
 func (v *Volume) dispel(d *dubious) {
-	ok := v.persist("writes wait until it is known that a restore or resize did not happen; will be tried again", func() error {
+	ok := v.persist("writes wait until the outcome of a restore or resize is known; retrying", func() error {
 		return v.checkpointLocked(v.ctx, nil)
 	})
 	if ok {

@@ -111,8 +111,8 @@ func (w *mapWriter) leaves(ctx context.Context, batch []uint32) error {
 			}
 			w.ver.t.leafWritten(w.ver, li, loc)
 		}
-		if m.t.mem > m.limit {
-			m.t.evict(m.limit)
+		if m.t.mem > m.limit() {
+			m.t.evict(m.limit())
 		}
 	})
 }

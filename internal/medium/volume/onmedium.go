@@ -18,6 +18,16 @@ type onMedium struct{ *medium.Medium }
 
 var _ Store = onMedium{}
 
+type freeingKey struct{}
+
+// Freeing marks ctx as that of writes without which nothing can be deleted. Under Admitted, in
+// writethrough mode, they may go beyond the reserve for admitted writes (E3).
+func Freeing(ctx context.Context) context.Context {
+	return context.WithValue(ctx, freeingKey{}, true)
+}
+
+func freeing(ctx context.Context) bool { return ctx.Value(freeingKey{}) != nil }
+
 // NewEntry implements Store.
 func (s onMedium) NewEntry() Entry { return new(stream.Entry) }
 
@@ -27,6 +37,7 @@ func (s onMedium) Submit(ctx context.Context, lane catalog.Lane, e Entry) error 
 	if !ok {
 		return fmt.Errorf("submit an entry of type %T: %w", e, atoll.ErrInvalid)
 	}
+	se.Freeing = freeing(ctx)
 	return s.Medium.Submit(ctx, lane, se)
 }
 
@@ -36,6 +47,7 @@ func (s onMedium) Append(ctx context.Context, lane catalog.Lane, e Entry) error 
 	if !ok {
 		return fmt.Errorf("append an entry of type %T: %w", e, atoll.ErrInvalid)
 	}
+	se.Freeing = freeing(ctx)
 	return s.Medium.Append(ctx, lane, se)
 }
 

@@ -9,12 +9,11 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/medium"
 )
 
 const (
 	// spaceWait bounds how long a write waits for space that is being
-	// reclaimed, and spaceStill how long while nothing moves.
+	// reclaimed, and spaceStill how long an admitted one waits for any.
 	spaceWait  = 20 * time.Second
 	spaceStill = 2 * time.Second
 	spaceLook  = 100 * time.Millisecond
@@ -123,38 +122,27 @@ func (v *Volume) pace(ctx context.Context, n int64) error {
 	}
 }
 
-// hope is how someone who found no space judges whether more will come.
+// hope tracks how long an admitted write has found no space.
 type hope struct {
-	since   time.Time // of the first failure; zero when there was none
-	moved   time.Time // when something last changed
-	left    int64     // reclaimable then
-	waiting int64
-	room    medium.Room
-	writes  int64 // checkpoints
-	first   int64 // checkpoints when it began
+	since time.Time // of the first failure; zero when there was none
 }
 
-// more reports whether an append that failed with err should be tried again:
-// while there is something to reclaim, and it gets on.
+// more reports whether an append that failed with err should be tried again: while
+// reclaim gets on, and for a moment in any case, as a node that refused is avoided for one.
+// That moment is not granted again before a write has succeeded.
 func (h *hope) more(v *Volume, err error) bool {
 	if !errors.Is(err, atoll.ErrNoSpace) {
 		return false
 	}
-	now := time.Now()
-	room := v.store.Room()
-	left, waiting, writes := v.store.Reclaimable(), v.store.Waiting(), v.stats.checkpoints.Load()
 	if h.since.IsZero() {
-		h.since, h.moved, h.first = now, now, writes
-	} else if left != h.left || waiting != h.waiting || room != h.room || writes != h.writes {
-		h.moved = now
+		h.since = time.Now()
 	}
-	h.left, h.waiting, h.room, h.writes = left, waiting, room, writes
-	if now.Sub(h.since) > spaceWait || now.Sub(h.moved) > spaceStill {
-		return false
+	waited := time.Since(h.since)
+	if waited <= spaceStill && !v.admission.exhausted.Load() || waited <= spaceWait && v.pool.coming(v.ctx, v).covers(1) {
+		return true
 	}
-	// What waits for a checkpoint is worth one, no more. With room again it is
-	// placement that has not noticed.
-	return left > 0 || waiting > 0 && writes == h.first || room.Total == 0 || room.Free > 2*room.Segment
+	v.admission.exhausted.Store(true)
+	return false
 }
 
 // untilSpace tries again what failed with err, as long as there is hope.
@@ -173,9 +161,7 @@ func (v *Volume) awaitSpace(ctx context.Context) bool {
 	d.mu.Lock()
 	more := d.more
 	d.mu.Unlock()
-	v.reclaim.short.Store(true)
-	v.kickReclaim()
-	v.kickCheckpoint()
+	v.pool.Reclaim()
 	timer := time.NewTimer(spaceLook)
 	defer timer.Stop()
 	select {

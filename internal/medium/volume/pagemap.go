@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/segment"
 )
@@ -21,12 +22,13 @@ type pageMap struct {
 	store  Reader
 	medium atoll.MediumID
 	base   atoll.Ordinal // first own; lower ones are ancestors'
-	limit  int64         // bytes of leaves to keep
+	own    int64         // bytes of leaves to keep, without a part
 
 	mu      sync.Mutex
 	t       *tree
 	loading map[want]chan struct{}
 	loads   uint64
+	part    *budget.Part // of the share of all maps, or nil
 }
 
 // minMapBytes keeps room for the leaves that are being looked at.
@@ -34,7 +36,51 @@ const minMapBytes = 512 << 10
 
 func newPageMap(s Reader, limit int64, t *tree) *pageMap {
 	info := s.Info()
-	return &pageMap{store: s, medium: info.ID, base: info.Base(), limit: max(limit, minMapBytes), t: t, loading: make(map[want]chan struct{})}
+	return &pageMap{store: s, medium: info.ID, base: info.Base(), own: limit, t: t, loading: make(map[want]chan struct{})}
+}
+
+// join has the map draw on a share, if there is one, until leave.
+func (m *pageMap) join(s *budget.Share) {
+	if s == nil {
+		return
+	}
+	part := s.Join(m.trim)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.part = part
+	m.limit()
+}
+
+func (m *pageMap) leave() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.part != nil {
+		m.part.Leave()
+	}
+}
+
+// limit tells the share what is held, and returns how many bytes of leaves to keep. mu is held.
+func (m *pageMap) limit() int64 {
+	if m.part == nil {
+		return max(m.own, minMapBytes)
+	}
+	m.part.Set(m.t.mem)
+	return max(m.part.Limit(), 2*minMapBytes)
+}
+
+// trim drops the clean leaves that are too many. Others get in between its steps.
+func (m *pageMap) trim() {
+	for step, steps := 0, 1; step < steps; step++ {
+		m.mu.Lock()
+		if step == 0 {
+			steps = 2*len(m.t.ring)/evictTries + 1 // the first round only clears their marks
+		}
+		m.t.evict(m.limit())
+		if m.limit() >= m.t.mem {
+			steps = 0
+		}
+		m.mu.Unlock()
+	}
 }
 
 // lookup fills out with the locations of the pages from p on.
@@ -80,9 +126,7 @@ func (m *pageMap) ready(p pageNo, n uint64) bool {
 func (m *pageMap) put(p pageNo, locs []atoll.Location) {
 	m.mu.Lock()
 	m.t.put(p, locs)
-	if m.t.mem > m.limit {
-		m.t.evict(m.limit)
-	}
+	m.t.evict(m.limit())
 	m.mu.Unlock()
 }
 
@@ -145,9 +189,7 @@ func (m *pageMap) wanted(w want) bool {
 
 func (m *pageMap) install(w want, p []byte) error {
 	if w.leaf {
-		if m.t.mem > m.limit { // before, so that the new one is there to be used
-			m.t.evict(m.limit)
-		}
+		m.t.evict(m.limit()) // before, so that the new one is there to be used
 		m.t.installLeaf(w.idx, w.loc, decodeLeaf(p))
 		return nil
 	}
@@ -290,7 +332,7 @@ func (m *pageMap) resize(old, size int64) {
 func (m *pageMap) crowded() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.t.crowded(m.limit)
+	return m.t.crowded(m.limit())
 }
 
 // holes reports whether pages [p, p+n) are known to be holes without loading

@@ -33,6 +33,9 @@ func (v *Volume) Read(ctx context.Context, p []byte, off int64) error {
 		return err
 	}
 	pages := span(off, n)
+	if err := v.awaitCertain(ctx, pages); err != nil {
+		return fmt.Errorf("read %d bytes at %d: %w", n, off, err)
+	}
 	if pages.long() {
 		v.ahead.long.Add(1)
 		defer v.ahead.long.Add(-1)
@@ -261,6 +264,9 @@ func (v *Volume) Extents(ctx context.Context, off, n int64, fn func(n int64, hol
 	if err := v.check("map", off, n, false); err != nil {
 		return err
 	}
+	if err := v.awaitCertain(ctx, span(off, n)); err != nil {
+		return fmt.Errorf("map %d bytes at %d: %w", n, off, err)
+	}
 	var locs [readChunk]atoll.Location
 	var held [readChunk]bool
 	run, runHole := int64(0), false
@@ -314,10 +320,10 @@ func (m *pageMap) skip(p pageNo) uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	ni := uint32(p >> nodeBits)
-	if int(ni) >= len(m.t.top) {
-		return 0
+	var e topEntry
+	if int(ni) < len(m.t.top) {
+		e = m.t.top[ni]
 	}
-	e := &m.t.top[ni]
 	if e.node == nil && e.loc == 0 {
 		return 1<<nodeBits - uint64(p)&(1<<nodeBits-1)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/host"
 )
 
@@ -98,8 +99,13 @@ func (v *Volume) readOn(r pageRange) {
 		}
 		v.startStretches(s.lead(r, end, room, time.Now()))
 	} else if next := s.advance(end); next.from < next.to && a.busy < aheadBusy {
+		claim := v.opts.Memory.Share(budget.ReadAhead).Claim()
+		if !claim.Try(int64(min(next.to-next.from, aheadPiece)) * atoll.BlockSize) {
+			return
+		}
 		a.busy++
 		v.wg.Go(func() {
+			defer claim.Release()
 			_ = v.prefetch(v.ctx, next) // a reader that needs it will see the error
 			a.mu.Lock()
 			a.busy--

@@ -57,6 +57,8 @@ func (v *Volume) deleteVersion(ctx context.Context, number uint64, force bool) e
 }
 
 func (v *Volume) kickReaper() {
+	v.reclaim.reapDue.Store(true)
+	v.pool.changed.Store(true)
 	select {
 	case v.reclaim.reap <- struct{}{}:
 	default:
@@ -75,9 +77,12 @@ func (v *Volume) reaper() {
 			return
 		}
 		for {
+			v.reclaim.working.Add(1)
+			v.reclaim.reapDue.Store(false)
 			removed, left, err := v.reap(v.ctx)
+			v.reclaim.working.Add(-1)
 			if err != nil && err != errYield && v.ctx.Err() == nil {
-				v.log.WarnContext(v.ctx, "deleted versions not removed; will be tried again", "err", err)
+				v.log.WarnContext(v.ctx, "deleted versions not removed; retrying", "err", err)
 			}
 			if removed > 0 && err == nil {
 				v.kickReclaim()

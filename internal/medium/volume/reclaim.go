@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/segment"
 )
 
 // Reclaim waits as long as it can, since the longer a segment lies the more of it
@@ -54,6 +55,14 @@ const (
 	urgentBytes = 16 << 20
 	urgentShare = 16
 	shortBytes  = 256 << 10
+	// discardBytes of discards start a checkpoint discardDelay later, unless that would
+	// write more than an eighth of them.
+	discardBytes = 1 << 20
+	discardDelay = 2 * time.Second
+	// markedBytes of garbage that the mark has yet to pass are worth a checkpoint for a
+	// writer without space, and forceEvery is the least time between two such.
+	markedBytes = 1 << 20
+	forceEvery  = 500 * time.Millisecond
 	// gaugeBytes of log, or gaugeTime, are a reason to look how much space there is.
 	gaugeBytes = 1 << 20
 	gaugeTime  = 20 * time.Millisecond
@@ -72,7 +81,17 @@ type reclaimer struct {
 	late   int64        // what a newer mark would let encode, at the last look; the first compactor's
 	logged atomic.Int64 // bytes since the space was looked at
 	looked atomic.Int64 // nanoseconds of the clock, when it was
-	mu     struct {
+	wrote  atomic.Int64 // the same of the last append
+
+	working   atomic.Int32 // checkpoints, compactions and removals of versions under way
+	reapDue   atomic.Bool  // the reaper was kicked and has not begun
+	discarded atomic.Int64 // about so many bytes, since the last checkpoint
+	discards  *time.Timer  // fires discardDelay after the first of them
+	timed     atomic.Bool  // it is set
+	force     atomic.Bool  // a checkpoint is wanted, however short the log
+	forced    atomic.Int64 // nanoseconds of the clock, when one last was
+
+	mu struct {
 		sync.Mutex
 		busy []atoll.Ordinal // segments that are being compacted
 	}
@@ -80,6 +99,8 @@ type reclaimer struct {
 
 func (r *reclaimer) init() {
 	r.reap, r.kick = make(chan struct{}, 1), make(chan struct{}, compactors)
+	r.discards = time.NewTimer(discardDelay)
+	r.discards.Stop()
 	r.delay.init()
 }
 
@@ -138,12 +159,89 @@ func (v *Volume) kickReclaim() {
 func (v *Volume) gauge() {
 	if v.look().clean() {
 		v.kickReclaim()
+		v.pool.kick()
+	}
+}
+
+// noteLogged counts n bytes that were appended to the log.
+func (v *Volume) noteLogged(n int64) {
+	v.reclaim.wrote.Store(time.Now().UnixNano())
+	if v.admission.exhausted.Load() {
+		v.admission.exhausted.Store(false)
+	}
+	if v.reclaim.logged.Add(n) > gaugeBytes {
+		v.gauge()
+	}
+}
+
+// noteDiscard counts pages that are about to become holes. How many of them hold data that
+// no version keeps is known only after the checkpoint that this leads to.
+func (v *Volume) noteDiscard(pages uint64) {
+	r := &v.reclaim
+	r.discarded.Add(min(int64(pages), max(v.mappedPages(), 1)) * atoll.BlockSize)
+	v.pool.changed.Store(true)
+	if !r.timed.Swap(true) {
+		r.discards.Reset(discardDelay)
+	}
+}
+
+// logInReserve appends a record without payload in the nodes' last reserve.
+func (v *Volume) logInReserve(ctx context.Context, rec segment.Record, pages []pageRange) error {
+	try := func() error {
+		e := v.store.NewEntry()
+		e.Add(rec, nil, nil)
+		_, err := v.store.AppendMark(ctx, e)
+		return v.outcome(ctx, e, err, pages...)
+	}
+	if err := v.untilSpace(ctx, try(), try); err != nil {
+		return err
+	}
+	v.logBytes.Add(atoll.BlockSize)
+	v.hurry()
+	return nil
+}
+
+// dirtyMap returns how many bytes of the map a checkpoint would write.
+func (v *Volume) dirtyMap() int64 {
+	v.pages.mu.Lock()
+	defer v.pages.mu.Unlock()
+	return v.pages.t.dirtyBytes()
+}
+
+// overwritten reports whether the log since the last checkpoint may have left more dead than
+// the next one costs.
+func (v *Volume) overwritten() bool {
+	logged := v.logBytes.Load()
+	return logged > shortBytes && logged > v.dirtyMap()
+}
+
+func (v *Volume) forceCheckpoint() {
+	if every(&v.reclaim.forced, forceEvery) {
+		v.reclaim.force.Store(true)
+		v.kickCheckpoint()
+	}
+}
+
+// hurry has the volume free what it can, for a writer of any medium that found no space.
+func (v *Volume) hurry() {
+	v.reclaim.short.Store(true)
+	g := v.store.Garbage()
+	// Segments that are all dead are no victims: the next manifest drops them.
+	dead := g.Ready > 0 && g.Ready > v.store.Room().Coming && len(v.store.Victims(1)) == 0
+	if dead || g.Marked >= markedBytes || v.reclaim.discarded.Load() > 0 {
+		v.forceCheckpoint()
+	} else if v.overwritten() {
+		v.kickCheckpoint()
+	}
+	if g.Ready > 0 {
+		v.kickReclaim()
 	}
 }
 
 // look looks how much space there is, for writers and checkpoints.
 func (v *Volume) look() stock {
 	s := stockOf(v.store.Room())
+	v.noteRoom(s.Room)
 	v.reclaim.looked.Store(time.Now().UnixNano())
 	v.reclaim.logged.Store(0)
 	waits := s.part < stockPace && v.store.Reclaimable()+v.store.Waiting() > 0
@@ -158,7 +256,7 @@ func (v *Volume) look() stock {
 	default:
 		v.reclaim.urgent.Store(0)
 	}
-	if s.Free > s.Segment {
+	if s.Free > s.Segment && time.Now().UnixNano()-v.pool.hurried.Load() > int64(time.Second) {
 		v.reclaim.short.Store(false)
 	}
 	return s
@@ -187,7 +285,11 @@ func (v *Volume) compactor(first bool) {
 			if first && v.reclaim.now.Swap(false) {
 				next = time.Time{}
 			}
-			if rest := time.Until(next); rest > 0 && (!hurry || rest <= hardRest) || !hurry && !first {
+			if !first && !hurry || hurry && v.idleUnderPressure() {
+				timer.Reset(easyRest) // or until it is kicked
+				break
+			}
+			if rest := time.Until(next); rest > 0 && (!hurry || rest <= hardRest) {
 				timer.Reset(max(rest, hardRest))
 				break
 			}
@@ -204,6 +306,12 @@ func (v *Volume) compactor(first bool) {
 	}
 }
 
+// idleUnderPressure reports whether a volume has nothing to compact and no writer that
+// could change that.
+func (v *Volume) idleUnderPressure() bool {
+	return v.quiet() && len(v.store.Victims(1)) == 0
+}
+
 // compactOne compacts one segment, if one is worth it, and returns how long to
 // rest.
 func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Duration {
@@ -211,7 +319,11 @@ func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Durat
 		return lateRest
 	}
 	begun := time.Now()
-	victim, ok := v.reclaim.choose(v.store.Victims(8), s.dead())
+	dead := s.dead()
+	if v.reclaim.short.Load() {
+		dead = medium.LeastDead
+	}
+	victim, ok := v.reclaim.choose(v.store.Victims(8), dead)
 	switch {
 	case ok:
 	case hurry:
@@ -220,12 +332,17 @@ func (v *Volume) compactOne(ctx context.Context, s stock, hurry bool) time.Durat
 		return easyRest
 	}
 	defer v.reclaim.release(victim.Ordinal)
+	v.reclaim.working.Add(1)
+	defer v.reclaim.working.Add(-1)
+	if s.part < stockHeld/2 {
+		defer v.pool.takeCompaction(ctx)()
+	}
 	moved, err := v.compact(ctx, victim.Ordinal)
 	v.reclaim.delay.freed((victim.Blocks - min(moved, victim.Blocks)).Bytes(), begun)
 	took := time.Since(begun)
 	switch {
 	case err != nil && ctx.Err() == nil:
-		v.log.WarnContext(ctx, "segment not compacted; will be tried again", "seg", victim.Ordinal, "err", err)
+		v.log.WarnContext(ctx, "segment not compacted; retrying", "seg", victim.Ordinal, "err", err)
 		return hardRest
 	case hurry:
 		return 0
@@ -271,4 +388,11 @@ func (r *reclaimer) release(o atoll.Ordinal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.busy = slices.DeleteFunc(r.mu.busy, func(b atoll.Ordinal) bool { return b == o })
+}
+
+// mappedPages returns about how many pages hold data.
+func (v *Volume) mappedPages() int64 {
+	v.pages.mu.Lock()
+	defer v.pages.mu.Unlock()
+	return v.pages.t.total()
 }

@@ -68,8 +68,10 @@ func (v *Volume) writeShared(ctx context.Context, list []Run) (done bool, err er
 		parts[i] = r.pages()
 		n += int64(len(r.Data))
 	}
-	if err := v.pace(ctx, n); err != nil {
-		return false, err
+	if !admitted(ctx) {
+		if err := v.Admit(ctx, n); err != nil {
+			return false, err
+		}
 	}
 	begun := time.Now()
 	all, ok := v.locks.try(parts)
@@ -102,7 +104,7 @@ func (v *Volume) logShared(ctx context.Context, list []Run, parts []pageRange) e
 		r := &list[i]
 		op.entry.Add(segment.Record{Kind: kindData, Blocks: uint16(len(r.Data) / atoll.BlockSize), Key: uint64(parts[i].from)}, r.Buf, r.Data)
 	}
-	if err := v.store.Append(ctx, catalog.Hot, op.entry); err != nil {
+	if err := v.outcome(ctx, op.entry, v.store.Append(ctx, catalog.Hot, op.entry), parts...); err != nil {
 		return err // op is still the writer's, perhaps: it is not used again
 	}
 	o, b, block := op.entry.Seg().Ordinal, op.entry.Block(0), 0

@@ -19,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/medium"
 	storage "github.com/atollstore/atoll/internal/node"
 	"github.com/atollstore/atoll/internal/stream"
@@ -42,7 +43,7 @@ type diskCluster struct {
 
 func newDiskCluster(t *testing.T, dir string, limit int64) *diskCluster {
 	ctx := context.Background()
-	mem := catalog.NewMemory(catalog.MemoryOptions{})
+	mem := kv.NewMemory(kv.MemoryOptions{})
 	log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	cat, err := catalog.Open(ctx, mem.Client("p"), log)
 	no(t, err)

@@ -20,7 +20,7 @@ type Store interface {
 	// Replay gives the hot lane's records since then, in order.
 	Replay(ctx context.Context, fn func(medium.Record) error) error
 	// Mark returns the present end of the log.
-	Mark() medium.Mark
+	Mark(ctx context.Context) medium.Mark
 	// AppendMark appends an entry of one record, durably, and returns the mark
 	// at it.
 	AppendMark(ctx context.Context, e Entry) (medium.Mark, error)
@@ -59,9 +59,14 @@ type Store interface {
 	Uncoded() (list []medium.Victim, late int64)
 	Miscoded(most int) []medium.Victim
 	Encode(ctx context.Context, cargo []medium.Cargo) (int, error)
-	// Room tells what space there is, and Reclaimable how many bytes compaction
-	// and the end of grace times may still give back.
+	// Room tells what space there is, and RefreshRoom brings that up to date.
 	Room() medium.Room
+	RefreshRoom(ctx context.Context)
+	// Unfilled tells what the open segments of a lane have left.
+	Unfilled(lane catalog.Lane) int64
+	// Garbage tells how many bytes reclaim can give back.
+	Garbage() medium.Garbage
+	// Reclaimable is the same with all that is dead, however scattered.
 	Reclaimable() int64
 	// Waiting tells how many bytes only a checkpoint makes reclaimable.
 	Waiting() int64

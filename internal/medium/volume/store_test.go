@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/segment"
+	"github.com/atollstore/atoll/internal/stream"
 )
 
 // memStore is a medium in memory: a log of two lanes in small segments, with
@@ -183,7 +184,7 @@ func (s *memStore) Replay(_ context.Context, fn func(medium.Record) error) error
 	return nil
 }
 
-func (s *memStore) Mark() medium.Mark {
+func (s *memStore) Mark(context.Context) medium.Mark {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mark()
@@ -209,7 +210,7 @@ func (s *memStore) MarkAt(r medium.Record) medium.Mark {
 }
 
 func (s *memStore) AppendMark(ctx context.Context, e Entry) (medium.Mark, error) {
-	bulk := s.Mark().Bulk
+	bulk := s.Mark(ctx).Bulk
 	if err := s.failure("mark"); err != nil {
 		return medium.Mark{}, err
 	}
@@ -601,11 +602,15 @@ func (s *memStore) Room() medium.Room {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	const total = 1 << 40
-	return medium.Room{Total: total, Free: int64((0.95 - s.used) * total), Segment: int64(s.segSize) * atoll.BlockSize}
+	free := int64((0.95 - s.used) * total)
+	return medium.Room{Total: total, Free: free, Available: free, Segment: int64(s.segSize) * atoll.BlockSize}
 }
 
-func (s *memStore) Reclaimable() int64 { return 0 }
-func (s *memStore) Waiting() int64     { return 0 }
+func (s *memStore) RefreshRoom(context.Context) {}
+func (s *memStore) Unfilled(catalog.Lane) int64 { return 0 }
+func (s *memStore) Garbage() medium.Garbage     { return medium.Garbage{} }
+func (s *memStore) Reclaimable() int64          { return 0 }
+func (s *memStore) Waiting() int64              { return 0 }
 
 func (s *memStore) NewEntry() Entry { return &memEntry{s: s, done: make(chan error, 1)} }
 
@@ -745,7 +750,7 @@ func (e *memEntry) Wait(ctx context.Context) error {
 	case err := <-e.done:
 		return err
 	case <-ctx.Done():
-		return ctx.Err()
+		return fmt.Errorf("%w: %w: %w", stream.ErrOutcomeUnknown, atoll.ErrTimeout, ctx.Err())
 	}
 }
 func (e *memEntry) Seg() atoll.SegmentID { return atoll.SegmentID{Medium: e.s.info.ID, Ordinal: e.seg} }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/host"
 )
 
@@ -51,10 +52,15 @@ func (s *aheadStream) lead(r pageRange, end pageNo, room int, now time.Time) pag
 func (v *Volume) startStretches(r pageRange) {
 	a := &v.ahead
 	for p := r.from; p < r.to; p += readChunk {
+		claim := v.opts.Memory.Share(budget.ReadAhead).Claim()
+		if !claim.Try(readChunk * atoll.BlockSize) {
+			return // the reader reads the rest itself
+		}
 		s := &stretch{pageRange: pageRange{p, min(p+readChunk, r.to)}, buf: host.Alloc(readChunk * atoll.BlockSize),
 			ready: make(chan struct{}), passed: make(chan struct{}, 1)}
 		a.stretches = append(a.stretches, s)
 		v.wg.Go(func() {
+			defer claim.Release()
 			v.readStretch(v.ctx, s)
 			close(s.ready)
 			select {

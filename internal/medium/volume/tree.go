@@ -1,8 +1,6 @@
 package volume
 
 import (
-	"slices"
-
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
@@ -44,7 +42,7 @@ type topEntry struct {
 // wait to be written, what has an epoch up to shared belongs to the last of them
 // also and is copied before it is changed; versions share all the rest.
 type tree struct {
-	top    []topEntry
+	top    []topEntry // up to the last node in use; the rest are holes
 	epoch  uint32
 	shared uint32     // nodes and leaves up to this epoch are shared; 0 = nothing is
 	led    *ledger    // changes of liveness since the last frozen version
@@ -70,19 +68,18 @@ func (t *tree) adopt(r rootInfo, top []topEntry) {
 	t.resize(uint64(r.Size / atoll.BlockSize))
 }
 
-// resize makes the top long enough for so many pages. It never drops entries
+// nodesFor returns how many nodes map so many pages.
+func nodesFor(pages uint64) int { return int((pages + 1<<nodeBits - 1) >> nodeBits) }
+
+// resize cuts the top to so many pages. It never drops entries
 // that hold something: the pages beyond a new end must have been cleared.
 func (t *tree) resize(pages uint64) {
-	n := int((pages + 1<<nodeBits - 1) >> nodeBits)
-	for len(t.top) > n {
+	for len(t.top) > nodesFor(pages) {
 		last := t.top[len(t.top)-1]
 		if last.node != nil || last.loc != 0 {
 			return
 		}
 		t.top = t.top[:len(t.top)-1]
-	}
-	if n > len(t.top) {
-		t.top = append(slices.Clip(t.top), make([]topEntry, n-len(t.top))...)
 	}
 }
 
@@ -251,6 +248,9 @@ func (t *tree) writable(li uint32) *leaf {
 }
 
 func (t *tree) writableNode(ni uint32) *node {
+	if more := int(ni) + 1 - len(t.top); more > 0 {
+		t.top = append(t.top, make([]topEntry, more)...)
+	}
 	e := &t.top[ni]
 	switch {
 	case e.node == nil:
@@ -354,10 +354,13 @@ func (t *tree) merge(u, b *leaf) {
 	u.owed, u.below = b.owed, nil
 }
 
+// evictTries is how many leaves one call of evict looks at.
+const evictTries = 128
+
 // evict drops clean leaves that were not used lately while more than limit
 // bytes are held, looking at a bounded number of them.
 func (t *tree) evict(limit int64) {
-	for tries := 128; t.mem > limit && tries > 0 && len(t.ring) > 0; tries-- {
+	for tries := evictTries; t.mem > limit && tries > 0 && len(t.ring) > 0; tries-- {
 		if t.hand >= len(t.ring) {
 			t.hand = 0
 		}

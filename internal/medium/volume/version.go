@@ -21,7 +21,7 @@ type version struct {
 
 // freeze fixes the present state as a version and opens a new epoch. Frozen
 // versions are written and finished in order. The cost of one is 24 bytes per GiB
-// of the volume.
+// up to the last one in use.
 func (t *tree) freeze(size int64) *version {
 	v := &version{t: t, top: slices.Clone(t.top), epoch: t.epoch, size: size, led: t.led, mapped: t.mapped, flat: t.flat}
 	t.shared, t.frozen = t.epoch, append(t.frozen, v)

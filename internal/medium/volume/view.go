@@ -39,7 +39,7 @@ func (s viewStore) Info() catalog.Medium {
 
 func (s viewStore) Update(context.Context, func(*catalog.Medium)) error     { return s.readOnly() }
 func (s viewStore) Replay(context.Context, func(medium.Record) error) error { return nil }
-func (s viewStore) Mark() medium.Mark                                       { return medium.Mark{} }
+func (s viewStore) Mark(context.Context) medium.Mark                        { return medium.Mark{} }
 func (s viewStore) MarkAt(medium.Record) medium.Mark                        { return medium.Mark{} }
 func (s viewStore) Commit(context.Context, medium.Commit) error             { return s.readOnly() }
 func (s viewStore) Edit(context.Context, func(*medium.State) error) error   { return s.readOnly() }
@@ -57,6 +57,9 @@ func (s viewStore) Uncoded() ([]medium.Victim, int64)                       { re
 func (s viewStore) Miscoded(int) []medium.Victim                            { return nil }
 func (s viewStore) Encode(context.Context, []medium.Cargo) (int, error)     { return 0, s.readOnly() }
 func (s viewStore) Room() medium.Room                                       { return medium.Room{} }
+func (s viewStore) RefreshRoom(context.Context)                             {}
+func (s viewStore) Unfilled(catalog.Lane) int64                             { return 0 }
+func (s viewStore) Garbage() medium.Garbage                                 { return medium.Garbage{} }
 func (s viewStore) Reclaimable() int64                                      { return 0 }
 func (s viewStore) Waiting() int64                                          { return 0 }
 func (s viewStore) AppendMark(context.Context, Entry) (medium.Mark, error) {

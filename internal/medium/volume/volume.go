@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/qos"
 )
 
@@ -47,12 +49,20 @@ type Options struct {
 	MapBytes int64
 	// DirtyBytes bounds what writeback holds in memory (64 MiB).
 	DirtyBytes int64
+	// Memory, if set, has the shares that maps, writeback and read-ahead of all
+	// volumes draw on. MapBytes does not count then.
+	Memory *budget.Pool
 	// FlushDelay is how long writeback may hold a page that nobody asks to
 	// flush (200 ms).
 	FlushDelay time.Duration
 	// CheckpointBytes of log start a checkpoint (1 GiB), but not less than 8
 	// times the map pages it would write.
 	CheckpointBytes int64
+	// ReplayBytes is how much log Close may leave for the next Open to replay, as a
+	// checkpoint of a small volume costs more time and space than that.
+	ReplayBytes int64
+	// Pool is the volumes with which this one shares disks; nil for one of its own.
+	Pool *Pool
 	// DetectZeros turns a write of nothing but zeros into Zero.
 	DetectZeros bool
 
@@ -78,6 +88,9 @@ func (o *Options) defaults() {
 	}
 	if o.Cache == nil {
 		o.Cache = NewCache(o.CacheBytes)
+	}
+	if o.Pool == nil {
+		o.Pool = NewPool(nil)
 	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
@@ -110,10 +123,15 @@ type Volume struct {
 	logBytes atomic.Int64  // in the hot lane since the last checkpoint
 	commits  chan struct{} // holds a token while a manifest is being changed
 
+	uncertain uncertainPages
+
 	hist    history
 	era     atomic.Uint64          // counts restores
 	durable atomic.Pointer[rooted] // map of the root in force; nil before the first
 	reclaim reclaimer
+
+	pool      *Pool
+	admission admission
 
 	ctx     context.Context // ends with Close or Abort; for the goroutines only
 	cancel  context.CancelFunc
@@ -129,13 +147,15 @@ func Open(ctx context.Context, s Store, o Options) (*Volume, error) {
 	o.defaults()
 	info := s.Info()
 	v := &Volume{
-		store: s, opts: o, cache: o.Cache, id: info.ID,
+		store: s, opts: o, cache: o.Cache, pool: o.Pool, id: info.ID,
 		log:  o.Log.With("medium", info.ID),
 		base: info.Base(),
 		ckpt: make(chan struct{}, 1), ckptKick: make(chan struct{}, 1), commits: make(chan struct{}, 1),
 	}
 	v.hist.init()
 	v.reclaim.init()
+	v.admission.dirty = v.NewClaim()
+	v.noteRoom(s.Room())
 	v.ctx, v.cancel = context.WithCancel(context.Background())
 	v.gate.end, v.door.end = v.ctx.Done(), v.ctx.Done()
 	v.ops.New = func() any { return &logOp{entry: s.NewEntry()} }
@@ -151,6 +171,7 @@ func Open(ctx context.Context, s Store, o Options) (*Volume, error) {
 			return nil, fmt.Errorf("open volume %v: record size %d: %w", v.id, size, err)
 		}
 	}
+	v.pages.join(o.Memory.Share(budget.Maps))
 	if o.Mode == Writeback {
 		v.wb = newWriteback(v)
 		v.wg.Go(v.wb.run)
@@ -160,6 +181,7 @@ func Open(ctx context.Context, s Store, o Options) (*Volume, error) {
 		v.ckpt <- struct{}{}
 	}
 	if !o.ReadOnly {
+		v.pool.join(v)
 		v.wg.Go(v.checkpoints)
 		v.wg.Go(v.settler)
 		v.wg.Go(v.reaper)
@@ -197,6 +219,8 @@ func (v *Volume) Close(ctx context.Context) error {
 	}
 	v.cancel()
 	v.wg.Wait()
+	v.pool.leave(v)
+	v.pages.leave()
 	if v.wb != nil {
 		v.wb.drop()
 	}
@@ -206,7 +230,7 @@ func (v *Volume) Close(ctx context.Context) error {
 	return nil
 }
 
-// closeClean leaves nothing to replay, if it can in reasonable time.
+// closeClean leaves little to replay, if it can in reasonable time.
 func (v *Volume) closeClean(ctx context.Context) error {
 	if err := v.serving(ctx, "close"); err != nil {
 		return err
@@ -225,8 +249,13 @@ func (v *Volume) closeClean(ctx context.Context) error {
 	if err == nil {
 		err = v.Settled(ctx)
 	}
-	if err == nil && v.logBytes.Load() > 0 {
-		err = v.checkpoint(ctx) // waits for writes in flight
+	needed := v.hist.doubt.Load() || v.uncertain.some.Load() // the log has what the map has not
+	if err != nil || !needed && v.logBytes.Load() <= v.opts.ReplayBytes && v.reclaim.discarded.Load() < discardBytes {
+		return err
+	}
+	err = v.checkpoint(ctx) // waits for writes in flight
+	if errors.Is(err, atoll.ErrNoSpace) && !needed {
+		return nil // the log has everything
 	}
 	return err
 }
@@ -241,6 +270,8 @@ func (v *Volume) Abort() {
 	v.closed.Store(true)
 	v.cancel()
 	v.wg.Wait()
+	v.pool.leave(v)
+	v.pages.leave()
 	if v.wb != nil {
 		v.wb.drop()
 	}

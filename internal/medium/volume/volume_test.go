@@ -202,7 +202,6 @@ func whole(p []byte) error {
 func TestFailedFlush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore(1<<20, 1)
-		s.used = 1
 		v := mustOpen(t, s, Options{Mode: Writeback})
 		ctx := t.Context()
 		var mode atomic.Pointer[error]
@@ -254,10 +253,11 @@ func TestFailedFlush(t *testing.T) {
 }
 
 // A checkpoint that fails at any append leaves everything as it was.
-func TestFailedCheckpoint(t *testing.T) {
+func TestFailedCheckpoint(t *testing.T) { synctest.Test(t, failedCheckpoint) }
+
+func failedCheckpoint(t *testing.T) {
 	for n := range 12 {
 		s := newMemStore(3<<30, uint64(n))
-		s.used = 1
 		v := mustOpen(t, s, Options{})
 		ctx := t.Context()
 		write := func(round uint64) {
@@ -506,7 +506,6 @@ func FuzzNode(f *testing.F) {
 func TestFailedEntryDoesNotRevert(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore(1<<20, 1)
-		s.used = 1
 		s.lazy = true
 		v := mustOpen(t, s, Options{Mode: Writeback})
 		ctx := t.Context()
@@ -530,13 +529,14 @@ func TestFailedEntryDoesNotRevert(t *testing.T) {
 		if n := s.waiting(); n != 2 {
 			t.Fatalf("%d entries are on their way, want the second and the new one", n)
 		}
+		s.setFail(func(string) error { return atoll.ErrNoSpace }) // for the retries
 		s.refuse(atoll.ErrNoSpace)
 		s.ack(1)
 		if err := <-flushed; !errors.Is(err, atoll.ErrNoSpace) {
 			t.Errorf("flush: %v, want ErrNoSpace", err)
 		}
 		s.mu.Lock()
-		s.lazy = false
+		s.lazy, s.fail = false, nil
 		s.mu.Unlock()
 		no(t, v.Flush(ctx))
 		got := make([]byte, atoll.BlockSize)

@@ -45,9 +45,13 @@ func (v *Volume) Write(ctx context.Context, b *host.Buffer, p []byte, off int64,
 	if v.opts.DetectZeros && allZero(p) {
 		return v.Zero(ctx, off, n, true, fua)
 	}
-	if err := v.pace(ctx, n); err != nil {
+	booked, err := v.admitWrite(ctx, off, n)
+	if err != nil {
 		return err
 	}
+	v.pool.departed.Add(booked)
+	defer v.pool.arrived.Add(booked)
+	defer v.owe(-booked)
 	gen, err := v.begin("write")
 	if err != nil {
 		return err
@@ -225,9 +229,9 @@ func (v *Volume) tryLogPages(ctx context.Context, p pageNo, buf *host.Buffer, da
 		q, data = q+pageNo(op.pages), data[size:]
 	}
 	for _, op := range ops[:n] {
-		e := op.entry.Wait(ctx)
 		at := p
 		p += pageNo(op.pages)
+		e := v.outcome(ctx, op.entry, op.entry.Wait(ctx), pageRange{at, p})
 		if e != nil { // op is still the writer's, perhaps: it is not used again
 			err = cmp.Or(err, e)
 			continue
@@ -244,7 +248,8 @@ func (v *Volume) logRun(ctx context.Context, p pageNo, buf *host.Buffer, data []
 	op := v.ops.Get().(*logOp)
 	op.pages = len(data) / atoll.BlockSize
 	op.entry.Add(segment.Record{Kind: kindData, Blocks: uint16(op.pages), Key: uint64(p)}, buf, data)
-	if err := v.store.Append(ctx, catalog.Hot, op.entry); err != nil {
+	err := v.store.Append(ctx, catalog.Hot, op.entry)
+	if err = v.outcome(ctx, op.entry, err, pageRange{p, p + pageNo(op.pages)}); err != nil {
 		return err // op is still the writer's, perhaps: it is not used again
 	}
 	v.apply(p, op)
@@ -266,9 +271,7 @@ func (v *Volume) apply(p pageNo, op *logOp) {
 // logged counts a batch in the log and starts a checkpoint when it is time.
 func (v *Volume) logged(blocks int) {
 	n := int64(blocks+1) * atoll.BlockSize
-	if v.reclaim.logged.Add(n) > gaugeBytes {
-		v.gauge()
-	}
+	v.noteLogged(n)
 	if v.logBytes.Add(n) > v.opts.CheckpointBytes || v.pages.crowded() {
 		v.kickCheckpoint()
 	}
@@ -281,11 +284,11 @@ func (v *Volume) kickCheckpoint() {
 	}
 }
 
-// logRecord appends a record without payload, durably.
-func (v *Volume) logRecord(ctx context.Context, rec segment.Record) error {
+// logRecord appends a record without payload that changes the given pages, durably.
+func (v *Volume) logRecord(ctx context.Context, rec segment.Record, pages ...pageRange) error {
 	op := v.ops.Get().(*logOp)
 	op.entry.Add(rec, nil, nil)
-	if err := v.store.Append(ctx, catalog.Hot, op.entry); err != nil {
+	if err := v.outcome(ctx, op.entry, v.store.Append(ctx, catalog.Hot, op.entry), pages...); err != nil {
 		return err
 	}
 	op.entry.Reset()
@@ -370,7 +373,7 @@ func (v *Volume) zeroEdge(ctx context.Context, off, n int64) error {
 	if err := v.pages.lookup(ctx, p, loc[:]); err != nil {
 		return err
 	}
-	if loc[0] == 0 && !v.wb.holds(p, 1) {
+	if loc[0] == 0 && !v.wb.holds(p, 1) && !v.uncertain.overlaps(pageRange{p, p + 1}) {
 		return nil
 	}
 	buf := host.Alloc(int(n))
@@ -388,7 +391,8 @@ func (v *Volume) dropPages(ctx context.Context, p pageNo, n uint64) error {
 			return err
 		}
 	}
-	if v.pages.holes(p, n) {
+	r := pageRange{p, p + pageNo(n)}
+	if !v.uncertain.overlaps(r) && v.pages.holes(p, n) {
 		return nil
 	}
 	gen, err := v.enter(ctx, &v.gate, p, n, anyEra)
@@ -396,28 +400,22 @@ func (v *Volume) dropPages(ctx context.Context, p pageNo, n uint64) error {
 		return err
 	}
 	defer v.gate.exit(gen)
-	if err := v.logFree(ctx, segment.Record{Kind: kindDiscard, Key: uint64(p), Aux: n}); err != nil {
+	if err := v.logFree(ctx, segment.Record{Kind: kindDiscard, Key: uint64(p), Aux: n}, r); err != nil {
 		return err
 	}
+	v.noteDiscard(n)
 	v.pages.clear(p, n)
 	return nil
 }
 
 // logFree appends a record of what takes no space, durably: without room it may
 // lie in what is kept for what gives space back.
-func (v *Volume) logFree(ctx context.Context, rec segment.Record) error {
-	err := v.logRecord(ctx, rec)
+func (v *Volume) logFree(ctx context.Context, rec segment.Record, pages ...pageRange) error {
+	err := v.logRecord(ctx, rec, pages...)
 	if !errors.Is(err, atoll.ErrNoSpace) {
 		return err
 	}
-	e := v.store.NewEntry()
-	e.Add(rec, nil, nil)
-	if _, err := v.store.AppendMark(ctx, e); err != nil {
-		return err
-	}
-	v.reclaim.short.Store(true)
-	v.kickCheckpoint()
-	return nil
+	return v.logInReserve(ctx, rec, pages)
 }
 
 // Resize changes the size; what lies beyond a smaller one is discarded, and

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/segment"
@@ -25,6 +26,8 @@ const (
 	drainTime = 15 * time.Millisecond
 	heldMin   = 8 << 20
 	rateTime  = 20 * time.Millisecond
+	// partMin may be held however many volumes share the memory.
+	partMin = 256 << 10
 )
 
 // writeback holds pages that were acknowledged from memory. A page that is
@@ -34,6 +37,7 @@ const (
 type writeback struct {
 	v     *Volume
 	limit int64
+	part  *budget.Part // of the share of all write caches, or nil
 	kick  chan struct{}
 
 	mu       sync.Mutex
@@ -78,9 +82,21 @@ type dirtyPage struct {
 }
 
 func newWriteback(v *Volume) *writeback {
-	return &writeback{
+	w := &writeback{
 		v: v, limit: v.opts.DirtyBytes, kick: make(chan struct{}, 1),
 		index: make(map[pageNo]*dirtyPage), progress: make(chan struct{}),
+	}
+	if s := v.opts.Memory.Share(budget.WriteCache); s != nil {
+		w.part = s.Join(nil)
+	}
+	return w
+}
+
+// account reports what is held to the disks' admission and to the share. mu is held.
+func (w *writeback) account() {
+	w.v.admission.dirty.SetOwed(w.held())
+	if w.part != nil {
+		w.part.Set(w.held())
 	}
 }
 
@@ -172,6 +188,7 @@ func (w *writeback) add(ctx context.Context, p pageNo, buf *host.Buffer, data []
 		}
 	}
 	w.leave(turn)
+	w.account()
 	wake := first || w.held() > w.allowed()/4
 	w.mu.Unlock()
 	if err != nil {
@@ -259,7 +276,11 @@ func (w *writeback) allowed() int64 {
 	if w.halted {
 		return 1 << 62 // who is inside is to get out
 	}
-	return min(max(int64(w.rate*drainTime.Seconds()), heldMin), w.limit)
+	limit := min(max(int64(w.rate*drainTime.Seconds()), heldMin), w.limit)
+	if w.part != nil {
+		return min(limit, max(w.part.Limit(), partMin))
+	}
+	return limit
 }
 
 // halt sends nothing more, and lets in without limit who is at it, until resume.
@@ -354,6 +375,7 @@ func (w *writeback) wait(ctx context.Context) error {
 
 // moved wakes everyone in wait. mu is held.
 func (w *writeback) moved() {
+	w.account()
 	if w.waiters > 0 {
 		close(w.progress)
 		w.progress = make(chan struct{})
@@ -447,11 +469,15 @@ type flushOp struct {
 	gen   int
 }
 
+func (op *flushOp) bytes() int64 { return int64(len(op.pages)) * atoll.BlockSize }
+
 // send writes until the queue is empty or an entry fails; it reports whether
-// all went well. Pages enter the map in the order of the log (V1).
+// all went well. Pages enter the map in the order of the queue, which is what lets
+// a flush count them (V5): entries behind a failed one are sent again with it.
 func (w *writeback) send() bool {
 	var flight []*flushOp
 	var failed []*flushOp
+	var refused *flushOp // by Submit, behind all in flight
 	var cause error
 	for {
 		for len(flight) < flushEntries && cause == nil {
@@ -460,8 +486,7 @@ func (w *writeback) send() bool {
 				break
 			}
 			if err := w.v.store.Submit(w.v.ctx, catalog.Hot, op.entry); err != nil {
-				cause = err
-				failed = append(failed, op)
+				cause, refused = err, op
 				break
 			}
 			flight = append(flight, op)
@@ -471,12 +496,15 @@ func (w *writeback) send() bool {
 		}
 		op := flight[0]
 		flight = flight[1:]
-		if err := op.entry.Wait(w.v.ctx); err != nil {
+		if err := op.entry.Wait(w.v.ctx); err != nil || len(failed) > 0 {
 			cause = cmp.Or(cause, err)
 			failed = append(failed, op)
 			continue
 		}
 		w.landed(op)
+	}
+	if refused != nil {
+		failed = append(failed, refused)
 	}
 	if cause != nil {
 		w.putBack(failed, cause)
@@ -512,6 +540,7 @@ func (w *writeback) take() *flushOp {
 		w.v.ops.Put(op.logOp)
 		return nil
 	}
+	w.v.pool.departed.Add(op.bytes())
 	for i := 0; i < len(op.pages); {
 		j := i + 1
 		for j < len(op.pages) && joins(op.pages[j-1], op.pages[j]) {
@@ -564,6 +593,7 @@ func (w *writeback) landed(op *flushOp) {
 	w.measure(len(op.pages))
 	w.moved()
 	w.mu.Unlock()
+	w.v.pool.arrived.Add(op.bytes())
 }
 
 // drain forgets a page that is in the log or superseded. mu is held.
@@ -574,9 +604,9 @@ func (w *writeback) drain(d *dirtyPage) {
 	w.free = d
 }
 
-// putBack returns pages of failed entries to the head of the queue, but for
-// those that were written again since: sent later than the newer, they would
-// bring back the older. What cannot pass is sticky.
+// putBack returns the pages of failed entries to the head of the queue, in their
+// order. A page that was written again since stays too, before the newer one: a
+// flush may be waiting for it. What cannot pass is sticky.
 func (w *writeback) putBack(failed []*flushOp, cause error) {
 	w.mu.Lock()
 	h := w.hope
@@ -584,17 +614,14 @@ func (w *writeback) putBack(failed []*flushOp, cause error) {
 	hopeful := h.more(w.v, cause)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.fence.up { // what was written again since is not kept
+	if w.fence.up {
 		w.fence.up, w.fence.err = false, fmt.Errorf("write in the background: %w", cause)
 	}
 	var again []*dirtyPage
 	for _, op := range failed {
 		w.v.gate.exit(op.gen)
+		w.v.pool.arrived.Add(op.bytes())
 		for _, d := range op.pages {
-			if w.index[d.page] != d {
-				w.drain(d)
-				continue
-			}
 			d.sent = false
 			again = append(again, d)
 		}
@@ -609,10 +636,20 @@ func (w *writeback) putBack(failed []*flushOp, cause error) {
 	w.hope = hope{}
 	w.failures++
 	w.lastErr = fmt.Errorf("write in the background: %w", cause)
-	if !errors.Is(cause, atoll.ErrNoSpace) && !errors.Is(cause, atoll.ErrBusy) {
+	if !temporary(cause) {
 		w.fatal = w.lastErr
 	}
 	w.moved()
+}
+
+// temporary reports whether an append that failed with err can succeed later, when
+// space, nodes or the catalog are back.
+func temporary(err error) bool {
+	if errors.Is(err, atoll.ErrFenced) || errors.Is(err, atoll.ErrClosed) {
+		return false
+	}
+	return slices.ContainsFunc([]error{atoll.ErrNoSpace, atoll.ErrBusy, atoll.ErrUnavailable, atoll.ErrUnreachable, atoll.ErrTimeout},
+		func(kind error) bool { return errors.Is(err, kind) })
 }
 
 // drop releases everything; nothing runs any more.
@@ -628,4 +665,7 @@ func (w *writeback) drop() {
 	w.queue, w.head = nil, 0
 	clear(w.index)
 	w.moved()
+	if w.part != nil {
+		w.part.Leave()
+	}
 }

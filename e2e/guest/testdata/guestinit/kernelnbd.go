@@ -190,36 +190,67 @@ func (g *guest) attach() error {
 	if err := g.attachTwice(cli); err != nil {
 		return err
 	}
-	return g.serverGone(cli)
-}
-
-// serverGone lets the server end under an attached device: the helper must end
-// and leave nothing behind.
-func (g *guest) serverGone(cli func(args ...string) (string, error)) error {
-	if _, err := cli("volume", "attach", "disk"); err != nil {
+	if err := g.serverRestarts(cli); err != nil {
 		return err
 	}
-	g.say("kill")
-	for _, path := range []string{"/sys/block/nbd0/pid", "/run/atoll/attach/disk.json"} {
-		if err := waitGone(path); err != nil {
+	return g.partitions(cli)
+}
+
+// serverRestarts writes to a mounted volume while the server is killed and restarted. The
+// volume is resized afterwards, by which the guest knows that this is over.
+func (g *guest) serverRestarts(cli func(args ...string) (string, error)) error {
+	attach := func() error { _, err := cli("volume", "attach", "disk", "--mount", mountAt); return err }
+	detach := func() error { _, err := cli("volume", "detach", "disk"); return err }
+	if err := attach(); err != nil {
+		return err
+	}
+	size, deadline, written := attr("nbd0", "size"), time.Now().Add(5*time.Minute), 0
+	path := func(i int) string { return fmt.Sprintf("%s/file%d", mountAt, i%8) }
+	data := func(i int) []byte { return bytes.Repeat([]byte{byte(i)}, 64<<10) }
+	for ; attr("nbd0", "size") == size || written < 8; written++ {
+		if written == 1 {
+			g.say("kill")
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("the device has not grown")
+		}
+		if err := writeSync(path(written), data(written)); err != nil {
 			return err
 		}
 	}
-	if _, err := cli("volume", "detach", "disk"); !strings.Contains(fmt.Sprint(err), "not attached here") {
-		return fmt.Errorf("detach without a server: %v", err)
+	if err := errors.Join(detach(), attach()); err != nil {
+		return err
 	}
-	return nil
+	for i := written - 8; i < written; i++ {
+		if err := compare(path(i), data(i)); err != nil {
+			return err
+		}
+	}
+	return detach()
 }
 
-// waitGone waits until a file is gone.
-func waitGone(path string) error {
-	for range 600 {
-		if _, err := os.Stat(path); os.IsNotExist(err) {
-			return nil
+// partitions writes a partition table, whose partition must come and go with the device.
+func (g *guest) partitions(cli func(args ...string) (string, error)) error {
+	table := make([]byte, 512)
+	table[446+4], table[446+9], table[446+13], table[510], table[511] = 0x83, 1, 4, 0x55, 0xaa // 1024 sectors from 256 on
+	for _, want := range []string{"", "1024"} {
+		if _, err := cli("volume", "attach", "disk"); err != nil {
+			return err
 		}
-		<-time.After(100 * time.Millisecond)
+		if size := attr("nbd0", "nbd0p1/size"); want != "" && size != want {
+			return fmt.Errorf("the partition has %q sectors", size)
+		}
+		if err := writeSync("/dev/nbd0", table); err != nil {
+			return err
+		}
+		if _, err := cli("volume", "detach", "disk"); err != nil {
+			return err
+		}
 	}
-	return fmt.Errorf("%s stays", path)
+	if _, err := os.Stat("/sys/block/nbd0/nbd0p1"); err == nil {
+		return fmt.Errorf("the partition outlives its device")
+	}
+	return nil
 }
 
 // attachTwice attaches with a new file system, detaches and attaches again.

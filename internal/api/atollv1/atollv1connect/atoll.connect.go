@@ -154,6 +154,12 @@ const (
 	// VolumeServiceMoveVolumeProcedure is the fully-qualified name of the VolumeService's MoveVolume
 	// RPC.
 	VolumeServiceMoveVolumeProcedure = "/atoll.v1.VolumeService/MoveVolume"
+	// VolumeServiceAttachVolumeProcedure is the fully-qualified name of the VolumeService's
+	// AttachVolume RPC.
+	VolumeServiceAttachVolumeProcedure = "/atoll.v1.VolumeService/AttachVolume"
+	// VolumeServiceFenceVolumeProcedure is the fully-qualified name of the VolumeService's FenceVolume
+	// RPC.
+	VolumeServiceFenceVolumeProcedure = "/atoll.v1.VolumeService/FenceVolume"
 	// VersionServiceCreateVersionProcedure is the fully-qualified name of the VersionService's
 	// CreateVersion RPC.
 	VersionServiceCreateVersionProcedure = "/atoll.v1.VersionService/CreateVersion"
@@ -276,11 +282,11 @@ type ClusterServiceClient interface {
 	GetStatus(context.Context, *connect.Request[atollv1.GetStatusRequest]) (*connect.Response[atollv1.GetStatusResponse], error)
 	// ListNodes lists the storage nodes.
 	ListNodes(context.Context, *connect.Request[atollv1.ListNodesRequest]) (*connect.Response[atollv1.ListNodesResponse], error)
-	// SetNode drains a storage node, takes that back, or removes it. What would
+	// SetNode drains, undrains or removes a storage node. What would
 	// lose data is refused.
 	SetNode(context.Context, *connect.Request[atollv1.SetNodeRequest]) (*connect.Response[atollv1.Node], error)
-	// AddDisk has the answering server take a directory as one more storage node, now
-	// and at later starts.
+	// AddDisk adds a directory to the answering server as a storage node, permanently.
+	// An empty directory is formatted, even if it held a node before.
 	AddDisk(context.Context, *connect.Request[atollv1.AddDiskRequest]) (*connect.Response[atollv1.Node], error)
 	// GetConfig lists the settings of the answering server with their origins.
 	GetConfig(context.Context, *connect.Request[atollv1.GetConfigRequest]) (*connect.Response[atollv1.GetConfigResponse], error)
@@ -412,11 +418,11 @@ type ClusterServiceHandler interface {
 	GetStatus(context.Context, *connect.Request[atollv1.GetStatusRequest]) (*connect.Response[atollv1.GetStatusResponse], error)
 	// ListNodes lists the storage nodes.
 	ListNodes(context.Context, *connect.Request[atollv1.ListNodesRequest]) (*connect.Response[atollv1.ListNodesResponse], error)
-	// SetNode drains a storage node, takes that back, or removes it. What would
+	// SetNode drains, undrains or removes a storage node. What would
 	// lose data is refused.
 	SetNode(context.Context, *connect.Request[atollv1.SetNodeRequest]) (*connect.Response[atollv1.Node], error)
-	// AddDisk has the answering server take a directory as one more storage node, now
-	// and at later starts.
+	// AddDisk adds a directory to the answering server as a storage node, permanently.
+	// An empty directory is formatted, even if it held a node before.
 	AddDisk(context.Context, *connect.Request[atollv1.AddDiskRequest]) (*connect.Response[atollv1.Node], error)
 	// GetConfig lists the settings of the answering server with their origins.
 	GetConfig(context.Context, *connect.Request[atollv1.GetConfigRequest]) (*connect.Response[atollv1.GetConfigResponse], error)
@@ -546,37 +552,36 @@ func (UnimplementedClusterServiceHandler) Join(context.Context, *connect.Request
 type MemberServiceClient interface {
 	// ListControllers lists the servers that keep the cluster's metadata.
 	ListControllers(context.Context, *connect.Request[atollv1.ListControllersRequest]) (*connect.Response[atollv1.ListControllersResponse], error)
-	// AddController has a running server keep a copy of the metadata and vote,
-	// in the place of another one if that is named.
+	// AddController makes a running server a controller, optionally replacing another.
 	AddController(context.Context, *connect.Request[atollv1.AddControllerRequest]) (*connect.Response[atollv1.ListControllersResponse], error)
-	// RemoveController takes the office from a server, dead or alive.
+	// RemoveController removes the controller role from a server, running or not.
 	RemoveController(context.Context, *connect.Request[atollv1.RemoveControllerRequest]) (*connect.Response[atollv1.ListControllersResponse], error)
-	// TakeOffice and LeaveOffice are what a controller asks of the server that is
-	// to become one, or to be none any more. Only members may call them.
+	// TakeOffice tells a server to start its etcd member. Only servers may call it.
 	TakeOffice(context.Context, *connect.Request[atollv1.TakeOfficeRequest]) (*connect.Response[atollv1.TakeOfficeResponse], error)
+	// LeaveOffice tells a server to stop its etcd member. Only servers may call it.
 	LeaveOffice(context.Context, *connect.Request[atollv1.LeaveOfficeRequest]) (*connect.Response[atollv1.LeaveOfficeResponse], error)
-	// RenewCertificate gives the calling member a new certificate.
+	// RenewCertificate gives the calling server a new certificate.
 	RenewCertificate(context.Context, *connect.Request[atollv1.RenewCertificateRequest]) (*connect.Response[atollv1.RenewCertificateResponse], error)
-	// ListCertificates lists whose certificates there are that have not expired.
+	// ListCertificates lists the servers and users with unexpired certificates.
 	ListCertificates(context.Context, *connect.Request[atollv1.ListCertificatesRequest]) (*connect.Response[atollv1.ListCertificatesResponse], error)
-	// RevokeCertificate makes void all certificates that a server or a user has: its
-	// connections are ended and refused from then on. A user may get a new one; a server
-	// has to join anew.
+	// RevokeCertificate revokes all certificates of a server or user, and closes their
+	// connections. A user can get a new certificate; a server has to join again.
 	RevokeCertificate(context.Context, *connect.Request[atollv1.RevokeCertificateRequest]) (*connect.Response[atollv1.Certificate], error)
-	// ReplaceAuthority has a new authority take the place of the cluster's: all servers
-	// learn of it, get certificates of it, and forget the old one.
+	// ReplaceAuthority rotates the cluster's CA: all servers trust the new one, get
+	// certificates from it, and drop the old one.
 	ReplaceAuthority(context.Context, *connect.Request[atollv1.ReplaceAuthorityRequest]) (*connect.Response[atollv1.ListCertificatesResponse], error)
-	// ShareAuthority gives the key of an authority to a controller.
+	// ShareAuthority gives a CA's key to a controller.
 	ShareAuthority(context.Context, *connect.Request[atollv1.ShareAuthorityRequest]) (*connect.Response[atollv1.ShareAuthorityResponse], error)
-	// ListTokens lists the join tokens that can be used, and RevokeToken takes one back.
+	// ListTokens lists the unused join tokens.
 	ListTokens(context.Context, *connect.Request[atollv1.ListTokensRequest]) (*connect.Response[atollv1.ListTokensResponse], error)
+	// RevokeToken revokes an unused join token.
 	RevokeToken(context.Context, *connect.Request[atollv1.RevokeTokenRequest]) (*connect.Response[atollv1.RevokeTokenResponse], error)
 	// BackupCluster sends the cluster's metadata as one file.
 	BackupCluster(context.Context, *connect.Request[atollv1.BackupClusterRequest]) (*connect.ServerStreamForClient[atollv1.BackupClusterResponse], error)
-	// ListEvents sends what happened, oldest first, and goes on if asked to: then the
+	// ListEvents streams events, oldest first. With follow it keeps streaming, and the
 	// first event is empty.
 	ListEvents(context.Context, *connect.Request[atollv1.ListEventsRequest]) (*connect.ServerStreamForClient[atollv1.Event], error)
-	// GetLoad tells what media and nodes do just now.
+	// GetLoad returns the I/O counters of media and nodes.
 	GetLoad(context.Context, *connect.Request[atollv1.GetLoadRequest]) (*connect.Response[atollv1.GetLoadResponse], error)
 }
 
@@ -782,37 +787,36 @@ func (c *memberServiceClient) GetLoad(ctx context.Context, req *connect.Request[
 type MemberServiceHandler interface {
 	// ListControllers lists the servers that keep the cluster's metadata.
 	ListControllers(context.Context, *connect.Request[atollv1.ListControllersRequest]) (*connect.Response[atollv1.ListControllersResponse], error)
-	// AddController has a running server keep a copy of the metadata and vote,
-	// in the place of another one if that is named.
+	// AddController makes a running server a controller, optionally replacing another.
 	AddController(context.Context, *connect.Request[atollv1.AddControllerRequest]) (*connect.Response[atollv1.ListControllersResponse], error)
-	// RemoveController takes the office from a server, dead or alive.
+	// RemoveController removes the controller role from a server, running or not.
 	RemoveController(context.Context, *connect.Request[atollv1.RemoveControllerRequest]) (*connect.Response[atollv1.ListControllersResponse], error)
-	// TakeOffice and LeaveOffice are what a controller asks of the server that is
-	// to become one, or to be none any more. Only members may call them.
+	// TakeOffice tells a server to start its etcd member. Only servers may call it.
 	TakeOffice(context.Context, *connect.Request[atollv1.TakeOfficeRequest]) (*connect.Response[atollv1.TakeOfficeResponse], error)
+	// LeaveOffice tells a server to stop its etcd member. Only servers may call it.
 	LeaveOffice(context.Context, *connect.Request[atollv1.LeaveOfficeRequest]) (*connect.Response[atollv1.LeaveOfficeResponse], error)
-	// RenewCertificate gives the calling member a new certificate.
+	// RenewCertificate gives the calling server a new certificate.
 	RenewCertificate(context.Context, *connect.Request[atollv1.RenewCertificateRequest]) (*connect.Response[atollv1.RenewCertificateResponse], error)
-	// ListCertificates lists whose certificates there are that have not expired.
+	// ListCertificates lists the servers and users with unexpired certificates.
 	ListCertificates(context.Context, *connect.Request[atollv1.ListCertificatesRequest]) (*connect.Response[atollv1.ListCertificatesResponse], error)
-	// RevokeCertificate makes void all certificates that a server or a user has: its
-	// connections are ended and refused from then on. A user may get a new one; a server
-	// has to join anew.
+	// RevokeCertificate revokes all certificates of a server or user, and closes their
+	// connections. A user can get a new certificate; a server has to join again.
 	RevokeCertificate(context.Context, *connect.Request[atollv1.RevokeCertificateRequest]) (*connect.Response[atollv1.Certificate], error)
-	// ReplaceAuthority has a new authority take the place of the cluster's: all servers
-	// learn of it, get certificates of it, and forget the old one.
+	// ReplaceAuthority rotates the cluster's CA: all servers trust the new one, get
+	// certificates from it, and drop the old one.
 	ReplaceAuthority(context.Context, *connect.Request[atollv1.ReplaceAuthorityRequest]) (*connect.Response[atollv1.ListCertificatesResponse], error)
-	// ShareAuthority gives the key of an authority to a controller.
+	// ShareAuthority gives a CA's key to a controller.
 	ShareAuthority(context.Context, *connect.Request[atollv1.ShareAuthorityRequest]) (*connect.Response[atollv1.ShareAuthorityResponse], error)
-	// ListTokens lists the join tokens that can be used, and RevokeToken takes one back.
+	// ListTokens lists the unused join tokens.
 	ListTokens(context.Context, *connect.Request[atollv1.ListTokensRequest]) (*connect.Response[atollv1.ListTokensResponse], error)
+	// RevokeToken revokes an unused join token.
 	RevokeToken(context.Context, *connect.Request[atollv1.RevokeTokenRequest]) (*connect.Response[atollv1.RevokeTokenResponse], error)
 	// BackupCluster sends the cluster's metadata as one file.
 	BackupCluster(context.Context, *connect.Request[atollv1.BackupClusterRequest], *connect.ServerStream[atollv1.BackupClusterResponse]) error
-	// ListEvents sends what happened, oldest first, and goes on if asked to: then the
+	// ListEvents streams events, oldest first. With follow it keeps streaming, and the
 	// first event is empty.
 	ListEvents(context.Context, *connect.Request[atollv1.ListEventsRequest], *connect.ServerStream[atollv1.Event]) error
-	// GetLoad tells what media and nodes do just now.
+	// GetLoad returns the I/O counters of media and nodes.
 	GetLoad(context.Context, *connect.Request[atollv1.GetLoadRequest]) (*connect.Response[atollv1.GetLoadResponse], error)
 }
 
@@ -1016,25 +1020,33 @@ func (UnimplementedMemberServiceHandler) GetLoad(context.Context, *connect.Reque
 
 // VolumeServiceClient is a client for the atoll.v1.VolumeService service.
 type VolumeServiceClient interface {
+	// CreateVolume creates a medium.
 	CreateVolume(context.Context, *connect.Request[atollv1.CreateVolumeRequest]) (*connect.Response[atollv1.Volume], error)
+	// ListVolumes lists the media of one kind, a page at a time.
 	ListVolumes(context.Context, *connect.Request[atollv1.ListVolumesRequest]) (*connect.Response[atollv1.ListVolumesResponse], error)
+	// GetVolume describes a medium.
 	GetVolume(context.Context, *connect.Request[atollv1.GetVolumeRequest]) (*connect.Response[atollv1.Volume], error)
+	// ResizeVolume grows or shrinks a volume.
 	ResizeVolume(context.Context, *connect.Request[atollv1.ResizeVolumeRequest]) (*connect.Response[atollv1.Volume], error)
+	// DeleteVolume moves a medium to the trash, or deletes it immediately.
 	DeleteVolume(context.Context, *connect.Request[atollv1.DeleteVolumeRequest]) (*connect.Response[atollv1.DeleteVolumeResponse], error)
-	// CheckVolume proves the volume's map, manifest and segments consistent. With
-	// read_all it reads every copy of every segment and repairs what is damaged.
+	// CheckVolume checks that a medium's map, manifest and segments agree. With
+	// read_all it also reads every replica and repairs damaged ones.
 	CheckVolume(context.Context, *connect.Request[atollv1.CheckVolumeRequest]) (*connect.Response[atollv1.CheckVolumeResponse], error)
-	// SetRedundancy changes how a volume's bytes are kept. What is there already is
-	// brought into the new form in the background; a changed number of copies holds
-	// for what is written from then on.
+	// SetRedundancy changes a medium's replica count or erasure code. Existing data is
+	// converted in the background; a lower replica count applies only to new data.
 	SetRedundancy(context.Context, *connect.Request[atollv1.SetRedundancyRequest]) (*connect.Response[atollv1.Volume], error)
-	// RecoverVolume opens a volume that cannot be opened otherwise, since of some
-	// segment nothing is left but a copy that may lack the last writes. What was
-	// answered as durable is lost if that copy's disk did not tell the truth.
+	// RecoverVolume opens a medium whose last writes survive in only one unverified
+	// replica. Durable writes are lost if that replica's disk lost flushed data.
 	RecoverVolume(context.Context, *connect.Request[atollv1.RecoverVolumeRequest]) (*connect.Response[atollv1.Volume], error)
-	// Makes another server the owner of a medium of any kind. Clients of NBD and Redis stay
-	// connected, and wait for a moment.
+	// MoveVolume makes another server a medium's primary. NBD and Redis clients stay
+	// connected and wait briefly.
 	MoveVolume(context.Context, *connect.Request[atollv1.MoveVolumeRequest]) (*connect.Response[atollv1.Volume], error)
+	// AttachVolume records a writable block device. While a volume has one, a restore,
+	// a shrink and an import are refused as busy.
+	AttachVolume(context.Context, *connect.Request[atollv1.AttachVolumeRequest]) (*connect.Response[atollv1.AttachVolumeResponse], error)
+	// FenceVolume removes attachments. Their devices cannot read or write any more.
+	FenceVolume(context.Context, *connect.Request[atollv1.FenceVolumeRequest]) (*connect.Response[atollv1.FenceVolumeResponse], error)
 }
 
 // NewVolumeServiceClient constructs a client for the atoll.v1.VolumeService service. By default, it
@@ -1102,6 +1114,18 @@ func NewVolumeServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(volumeServiceMethods.ByName("MoveVolume")),
 			connect.WithClientOptions(opts...),
 		),
+		attachVolume: connect.NewClient[atollv1.AttachVolumeRequest, atollv1.AttachVolumeResponse](
+			httpClient,
+			baseURL+VolumeServiceAttachVolumeProcedure,
+			connect.WithSchema(volumeServiceMethods.ByName("AttachVolume")),
+			connect.WithClientOptions(opts...),
+		),
+		fenceVolume: connect.NewClient[atollv1.FenceVolumeRequest, atollv1.FenceVolumeResponse](
+			httpClient,
+			baseURL+VolumeServiceFenceVolumeProcedure,
+			connect.WithSchema(volumeServiceMethods.ByName("FenceVolume")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -1116,6 +1140,8 @@ type volumeServiceClient struct {
 	setRedundancy *connect.Client[atollv1.SetRedundancyRequest, atollv1.Volume]
 	recoverVolume *connect.Client[atollv1.RecoverVolumeRequest, atollv1.Volume]
 	moveVolume    *connect.Client[atollv1.MoveVolumeRequest, atollv1.Volume]
+	attachVolume  *connect.Client[atollv1.AttachVolumeRequest, atollv1.AttachVolumeResponse]
+	fenceVolume   *connect.Client[atollv1.FenceVolumeRequest, atollv1.FenceVolumeResponse]
 }
 
 // CreateVolume calls atoll.v1.VolumeService.CreateVolume.
@@ -1163,27 +1189,45 @@ func (c *volumeServiceClient) MoveVolume(ctx context.Context, req *connect.Reque
 	return c.moveVolume.CallUnary(ctx, req)
 }
 
+// AttachVolume calls atoll.v1.VolumeService.AttachVolume.
+func (c *volumeServiceClient) AttachVolume(ctx context.Context, req *connect.Request[atollv1.AttachVolumeRequest]) (*connect.Response[atollv1.AttachVolumeResponse], error) {
+	return c.attachVolume.CallUnary(ctx, req)
+}
+
+// FenceVolume calls atoll.v1.VolumeService.FenceVolume.
+func (c *volumeServiceClient) FenceVolume(ctx context.Context, req *connect.Request[atollv1.FenceVolumeRequest]) (*connect.Response[atollv1.FenceVolumeResponse], error) {
+	return c.fenceVolume.CallUnary(ctx, req)
+}
+
 // VolumeServiceHandler is an implementation of the atoll.v1.VolumeService service.
 type VolumeServiceHandler interface {
+	// CreateVolume creates a medium.
 	CreateVolume(context.Context, *connect.Request[atollv1.CreateVolumeRequest]) (*connect.Response[atollv1.Volume], error)
+	// ListVolumes lists the media of one kind, a page at a time.
 	ListVolumes(context.Context, *connect.Request[atollv1.ListVolumesRequest]) (*connect.Response[atollv1.ListVolumesResponse], error)
+	// GetVolume describes a medium.
 	GetVolume(context.Context, *connect.Request[atollv1.GetVolumeRequest]) (*connect.Response[atollv1.Volume], error)
+	// ResizeVolume grows or shrinks a volume.
 	ResizeVolume(context.Context, *connect.Request[atollv1.ResizeVolumeRequest]) (*connect.Response[atollv1.Volume], error)
+	// DeleteVolume moves a medium to the trash, or deletes it immediately.
 	DeleteVolume(context.Context, *connect.Request[atollv1.DeleteVolumeRequest]) (*connect.Response[atollv1.DeleteVolumeResponse], error)
-	// CheckVolume proves the volume's map, manifest and segments consistent. With
-	// read_all it reads every copy of every segment and repairs what is damaged.
+	// CheckVolume checks that a medium's map, manifest and segments agree. With
+	// read_all it also reads every replica and repairs damaged ones.
 	CheckVolume(context.Context, *connect.Request[atollv1.CheckVolumeRequest]) (*connect.Response[atollv1.CheckVolumeResponse], error)
-	// SetRedundancy changes how a volume's bytes are kept. What is there already is
-	// brought into the new form in the background; a changed number of copies holds
-	// for what is written from then on.
+	// SetRedundancy changes a medium's replica count or erasure code. Existing data is
+	// converted in the background; a lower replica count applies only to new data.
 	SetRedundancy(context.Context, *connect.Request[atollv1.SetRedundancyRequest]) (*connect.Response[atollv1.Volume], error)
-	// RecoverVolume opens a volume that cannot be opened otherwise, since of some
-	// segment nothing is left but a copy that may lack the last writes. What was
-	// answered as durable is lost if that copy's disk did not tell the truth.
+	// RecoverVolume opens a medium whose last writes survive in only one unverified
+	// replica. Durable writes are lost if that replica's disk lost flushed data.
 	RecoverVolume(context.Context, *connect.Request[atollv1.RecoverVolumeRequest]) (*connect.Response[atollv1.Volume], error)
-	// Makes another server the owner of a medium of any kind. Clients of NBD and Redis stay
-	// connected, and wait for a moment.
+	// MoveVolume makes another server a medium's primary. NBD and Redis clients stay
+	// connected and wait briefly.
 	MoveVolume(context.Context, *connect.Request[atollv1.MoveVolumeRequest]) (*connect.Response[atollv1.Volume], error)
+	// AttachVolume records a writable block device. While a volume has one, a restore,
+	// a shrink and an import are refused as busy.
+	AttachVolume(context.Context, *connect.Request[atollv1.AttachVolumeRequest]) (*connect.Response[atollv1.AttachVolumeResponse], error)
+	// FenceVolume removes attachments. Their devices cannot read or write any more.
+	FenceVolume(context.Context, *connect.Request[atollv1.FenceVolumeRequest]) (*connect.Response[atollv1.FenceVolumeResponse], error)
 }
 
 // NewVolumeServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -1247,6 +1291,18 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 		connect.WithSchema(volumeServiceMethods.ByName("MoveVolume")),
 		connect.WithHandlerOptions(opts...),
 	)
+	volumeServiceAttachVolumeHandler := connect.NewUnaryHandler(
+		VolumeServiceAttachVolumeProcedure,
+		svc.AttachVolume,
+		connect.WithSchema(volumeServiceMethods.ByName("AttachVolume")),
+		connect.WithHandlerOptions(opts...),
+	)
+	volumeServiceFenceVolumeHandler := connect.NewUnaryHandler(
+		VolumeServiceFenceVolumeProcedure,
+		svc.FenceVolume,
+		connect.WithSchema(volumeServiceMethods.ByName("FenceVolume")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/atoll.v1.VolumeService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case VolumeServiceCreateVolumeProcedure:
@@ -1267,6 +1323,10 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 			volumeServiceRecoverVolumeHandler.ServeHTTP(w, r)
 		case VolumeServiceMoveVolumeProcedure:
 			volumeServiceMoveVolumeHandler.ServeHTTP(w, r)
+		case VolumeServiceAttachVolumeProcedure:
+			volumeServiceAttachVolumeHandler.ServeHTTP(w, r)
+		case VolumeServiceFenceVolumeProcedure:
+			volumeServiceFenceVolumeHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -1312,20 +1372,29 @@ func (UnimplementedVolumeServiceHandler) MoveVolume(context.Context, *connect.Re
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.MoveVolume is not implemented"))
 }
 
+func (UnimplementedVolumeServiceHandler) AttachVolume(context.Context, *connect.Request[atollv1.AttachVolumeRequest]) (*connect.Response[atollv1.AttachVolumeResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.AttachVolume is not implemented"))
+}
+
+func (UnimplementedVolumeServiceHandler) FenceVolume(context.Context, *connect.Request[atollv1.FenceVolumeRequest]) (*connect.Response[atollv1.FenceVolumeResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.FenceVolume is not implemented"))
+}
+
 // VersionServiceClient is a client for the atoll.v1.VersionService service.
 type VersionServiceClient interface {
-	// CreateVersion (backup, snapshot) records the present state of one medium,
+	// CreateVersion (backup, snapshot) records the current state of one medium,
 	// or of several at one consistent point. Durable on return.
 	CreateVersion(context.Context, *connect.Request[atollv1.CreateVersionRequest]) (*connect.Response[atollv1.CreateVersionResponse], error)
-	// HoldGroup and SettleGroup are for servers among themselves, when the media of a
-	// group are open on several: one brings those of a server to rest for at most two
-	// seconds, the other makes their versions, or not, and lets them go on.
+	// HoldGroup pauses writes to this server's media of a group for up to two seconds.
+	// Servers call it for a version of media with different primaries.
 	HoldGroup(context.Context, *connect.Request[atollv1.HoldGroupRequest]) (*connect.Response[atollv1.HoldGroupResponse], error)
+	// SettleGroup takes the versions of a held group, or not, and resumes its writes.
 	SettleGroup(context.Context, *connect.Request[atollv1.SettleGroupRequest]) (*connect.Response[atollv1.CreateVersionResponse], error)
+	// ListVersions lists a medium's versions.
 	ListVersions(context.Context, *connect.Request[atollv1.ListVersionsRequest]) (*connect.Response[atollv1.ListVersionsResponse], error)
 	// UpdateVersion changes name, memo or protection of a version.
 	UpdateVersion(context.Context, *connect.Request[atollv1.UpdateVersionRequest]) (*connect.Response[atollv1.Version], error)
-	// DeleteVersion removes versions; their room comes back in the background.
+	// DeleteVersion removes versions; their space is freed in the background.
 	DeleteVersion(context.Context, *connect.Request[atollv1.DeleteVersionRequest]) (*connect.Response[atollv1.DeleteVersionResponse], error)
 	// ReleaseVersion makes "release" mean this version; "cur" makes one first.
 	ReleaseVersion(context.Context, *connect.Request[atollv1.ReleaseVersionRequest]) (*connect.Response[atollv1.Version], error)
@@ -1340,15 +1409,16 @@ type VersionServiceClient interface {
 	// Diff streams what differs between two states, ascending: of a volume in whole
 	// 4 KiB, of a database its keys.
 	Diff(context.Context, *connect.Request[atollv1.DiffRequest]) (*connect.ServerStreamForClient[atollv1.DiffResponse], error)
-	// SetSchedule lets versions be made and thinned out by the clock.
+	// SetSchedule sets the rules by which versions are taken and expired.
 	SetSchedule(context.Context, *connect.Request[atollv1.SetScheduleRequest]) (*connect.Response[atollv1.SetScheduleResponse], error)
-	// BeginImport prepares a medium to take a difference: it must equal the
-	// version the difference starts from. Commit makes the new version; Abort, or
-	// silence for a minute, takes everything back.
+	// BeginImport prepares a medium for a diff; it must equal the version that the
+	// diff starts from. A minute without KeepImport aborts the import.
 	BeginImport(context.Context, *connect.Request[atollv1.BeginImportRequest]) (*connect.Response[atollv1.BeginImportResponse], error)
+	// CommitImport ends an import and takes the new version.
 	CommitImport(context.Context, *connect.Request[atollv1.CommitImportRequest]) (*connect.Response[atollv1.Version], error)
+	// AbortImport rolls an import back.
 	AbortImport(context.Context, *connect.Request[atollv1.AbortImportRequest]) (*connect.Response[atollv1.AbortImportResponse], error)
-	// KeepImport tells that the importer is alive.
+	// KeepImport is the importer's heartbeat.
 	KeepImport(context.Context, *connect.Request[atollv1.KeepImportRequest]) (*connect.Response[atollv1.KeepImportResponse], error)
 }
 
@@ -1576,18 +1646,19 @@ func (c *versionServiceClient) KeepImport(ctx context.Context, req *connect.Requ
 
 // VersionServiceHandler is an implementation of the atoll.v1.VersionService service.
 type VersionServiceHandler interface {
-	// CreateVersion (backup, snapshot) records the present state of one medium,
+	// CreateVersion (backup, snapshot) records the current state of one medium,
 	// or of several at one consistent point. Durable on return.
 	CreateVersion(context.Context, *connect.Request[atollv1.CreateVersionRequest]) (*connect.Response[atollv1.CreateVersionResponse], error)
-	// HoldGroup and SettleGroup are for servers among themselves, when the media of a
-	// group are open on several: one brings those of a server to rest for at most two
-	// seconds, the other makes their versions, or not, and lets them go on.
+	// HoldGroup pauses writes to this server's media of a group for up to two seconds.
+	// Servers call it for a version of media with different primaries.
 	HoldGroup(context.Context, *connect.Request[atollv1.HoldGroupRequest]) (*connect.Response[atollv1.HoldGroupResponse], error)
+	// SettleGroup takes the versions of a held group, or not, and resumes its writes.
 	SettleGroup(context.Context, *connect.Request[atollv1.SettleGroupRequest]) (*connect.Response[atollv1.CreateVersionResponse], error)
+	// ListVersions lists a medium's versions.
 	ListVersions(context.Context, *connect.Request[atollv1.ListVersionsRequest]) (*connect.Response[atollv1.ListVersionsResponse], error)
 	// UpdateVersion changes name, memo or protection of a version.
 	UpdateVersion(context.Context, *connect.Request[atollv1.UpdateVersionRequest]) (*connect.Response[atollv1.Version], error)
-	// DeleteVersion removes versions; their room comes back in the background.
+	// DeleteVersion removes versions; their space is freed in the background.
 	DeleteVersion(context.Context, *connect.Request[atollv1.DeleteVersionRequest]) (*connect.Response[atollv1.DeleteVersionResponse], error)
 	// ReleaseVersion makes "release" mean this version; "cur" makes one first.
 	ReleaseVersion(context.Context, *connect.Request[atollv1.ReleaseVersionRequest]) (*connect.Response[atollv1.Version], error)
@@ -1602,15 +1673,16 @@ type VersionServiceHandler interface {
 	// Diff streams what differs between two states, ascending: of a volume in whole
 	// 4 KiB, of a database its keys.
 	Diff(context.Context, *connect.Request[atollv1.DiffRequest], *connect.ServerStream[atollv1.DiffResponse]) error
-	// SetSchedule lets versions be made and thinned out by the clock.
+	// SetSchedule sets the rules by which versions are taken and expired.
 	SetSchedule(context.Context, *connect.Request[atollv1.SetScheduleRequest]) (*connect.Response[atollv1.SetScheduleResponse], error)
-	// BeginImport prepares a medium to take a difference: it must equal the
-	// version the difference starts from. Commit makes the new version; Abort, or
-	// silence for a minute, takes everything back.
+	// BeginImport prepares a medium for a diff; it must equal the version that the
+	// diff starts from. A minute without KeepImport aborts the import.
 	BeginImport(context.Context, *connect.Request[atollv1.BeginImportRequest]) (*connect.Response[atollv1.BeginImportResponse], error)
+	// CommitImport ends an import and takes the new version.
 	CommitImport(context.Context, *connect.Request[atollv1.CommitImportRequest]) (*connect.Response[atollv1.Version], error)
+	// AbortImport rolls an import back.
 	AbortImport(context.Context, *connect.Request[atollv1.AbortImportRequest]) (*connect.Response[atollv1.AbortImportResponse], error)
-	// KeepImport tells that the importer is alive.
+	// KeepImport is the importer's heartbeat.
 	KeepImport(context.Context, *connect.Request[atollv1.KeepImportRequest]) (*connect.Response[atollv1.KeepImportResponse], error)
 }
 
@@ -2127,7 +2199,7 @@ type TrashServiceClient interface {
 	MoveToTrash(context.Context, *connect.Request[atollv1.MoveToTrashRequest]) (*connect.Response[atollv1.TrashEntry], error)
 	ListTrash(context.Context, *connect.Request[atollv1.ListTrashRequest]) (*connect.Response[atollv1.ListTrashResponse], error)
 	RestoreTrash(context.Context, *connect.Request[atollv1.RestoreTrashRequest]) (*connect.Response[atollv1.Entry], error)
-	// PurgeTrash removes one entry, or all those expired before a time, for good.
+	// PurgeTrash removes one entry, or all those expired before a time, permanently.
 	PurgeTrash(context.Context, *connect.Request[atollv1.PurgeTrashRequest]) (*connect.Response[atollv1.PurgeTrashResponse], error)
 }
 
@@ -2202,7 +2274,7 @@ type TrashServiceHandler interface {
 	MoveToTrash(context.Context, *connect.Request[atollv1.MoveToTrashRequest]) (*connect.Response[atollv1.TrashEntry], error)
 	ListTrash(context.Context, *connect.Request[atollv1.ListTrashRequest]) (*connect.Response[atollv1.ListTrashResponse], error)
 	RestoreTrash(context.Context, *connect.Request[atollv1.RestoreTrashRequest]) (*connect.Response[atollv1.Entry], error)
-	// PurgeTrash removes one entry, or all those expired before a time, for good.
+	// PurgeTrash removes one entry, or all those expired before a time, permanently.
 	PurgeTrash(context.Context, *connect.Request[atollv1.PurgeTrashRequest]) (*connect.Response[atollv1.PurgeTrashResponse], error)
 }
 
@@ -2278,8 +2350,8 @@ type UserServiceClient interface {
 	ListUsers(context.Context, *connect.Request[atollv1.ListUsersRequest]) (*connect.Response[atollv1.ListUsersResponse], error)
 	UpdateUser(context.Context, *connect.Request[atollv1.UpdateUserRequest]) (*connect.Response[atollv1.User], error)
 	DeleteUser(context.Context, *connect.Request[atollv1.DeleteUserRequest]) (*connect.Response[atollv1.DeleteUserResponse], error)
-	// Authenticate proves a password. A user that is not recorded, or not strict
-	// and without a password, is NOT_EXIST: whether to trust it is up to the door.
+	// Authenticate checks a password. A user that is not recorded, or not strict
+	// and without a password, is NOT_EXIST: whether to trust it is up to the gateway.
 	Authenticate(context.Context, *connect.Request[atollv1.AuthenticateRequest]) (*connect.Response[atollv1.User], error)
 	// CertifyUser makes a key and a certificate, with which the user's programs may
 	// use over NBD what the user owns.
@@ -2382,8 +2454,8 @@ type UserServiceHandler interface {
 	ListUsers(context.Context, *connect.Request[atollv1.ListUsersRequest]) (*connect.Response[atollv1.ListUsersResponse], error)
 	UpdateUser(context.Context, *connect.Request[atollv1.UpdateUserRequest]) (*connect.Response[atollv1.User], error)
 	DeleteUser(context.Context, *connect.Request[atollv1.DeleteUserRequest]) (*connect.Response[atollv1.DeleteUserResponse], error)
-	// Authenticate proves a password. A user that is not recorded, or not strict
-	// and without a password, is NOT_EXIST: whether to trust it is up to the door.
+	// Authenticate checks a password. A user that is not recorded, or not strict
+	// and without a password, is NOT_EXIST: whether to trust it is up to the gateway.
 	Authenticate(context.Context, *connect.Request[atollv1.AuthenticateRequest]) (*connect.Response[atollv1.User], error)
 	// CertifyUser makes a key and a certificate, with which the user's programs may
 	// use over NBD what the user owns.
@@ -2728,7 +2800,7 @@ func (UnimplementedMountServiceHandler) ListMounts(context.Context, *connect.Req
 
 // DemoServiceClient is a client for the atoll.v1.DemoService service.
 type DemoServiceClient interface {
-	// Inject changes the fate of a node.
+	// Inject injects a fault into a node, or ends it.
 	Inject(context.Context, *connect.Request[atollv1.InjectRequest]) (*connect.Response[atollv1.InjectResponse], error)
 	// AddNode starts another node in the demo's process.
 	AddNode(context.Context, *connect.Request[atollv1.AddNodeRequest]) (*connect.Response[atollv1.AddNodeResponse], error)
@@ -2778,7 +2850,7 @@ func (c *demoServiceClient) AddNode(ctx context.Context, req *connect.Request[at
 
 // DemoServiceHandler is an implementation of the atoll.v1.DemoService service.
 type DemoServiceHandler interface {
-	// Inject changes the fate of a node.
+	// Inject injects a fault into a node, or ends it.
 	Inject(context.Context, *connect.Request[atollv1.InjectRequest]) (*connect.Response[atollv1.InjectResponse], error)
 	// AddNode starts another node in the demo's process.
 	AddNode(context.Context, *connect.Request[atollv1.AddNodeRequest]) (*connect.Response[atollv1.AddNodeResponse], error)

@@ -323,6 +323,11 @@ func (b *Backend) SetLimits(ctx context.Context, r *atollv1.SetLimitsRequest) (*
 	return r.Limits, err
 }
 
+// SetOwnerLimits implements curve.Backend. It does not keep who set a limit.
+func (b *Backend) SetOwnerLimits(ctx context.Context, r *atollv1.SetLimitsRequest) (*atollv1.Limits, error) {
+	return b.SetLimits(ctx, r)
+}
+
 // MoveToTrash implements api.Trash.
 func (b *Backend) MoveToTrash(ctx context.Context, r *atollv1.MoveToTrashRequest) (*atollv1.TrashEntry, error) {
 	if err := b.begin(ctx, "MoveToTrash"); err != nil {

@@ -21,6 +21,10 @@ import (
 // Volume is a volume of the largest size, and its owner.
 type Volume struct {
 	*volume.Volume
+	// Writes to the medium can be made to fail with ErrNoSpace, and Reads with ErrNotExist.
+	Writes, Reads Fault
+
+	cache int64 // bytes
 	t     testing.TB
 	c     *mediumtest.Cluster
 	owner *mediumtest.Owner
@@ -31,9 +35,26 @@ type Volume struct {
 // New makes an empty volume on a cluster.
 func New(t testing.TB, c *mediumtest.Cluster) *Volume {
 	t.Helper()
-	v := &Volume{t: t, c: c, owner: c.Owner("owner")}
+	return create(t, c, "files", 16<<20)
+}
+
+// NewNamed is New for a further volume of a cluster.
+func NewNamed(t testing.TB, c *mediumtest.Cluster, name string) *Volume {
+	t.Helper()
+	return create(t, c, name, 16<<20)
+}
+
+// NewUncached is New for a volume whose reads all reach the medium.
+func NewUncached(t testing.TB, c *mediumtest.Cluster) *Volume {
+	t.Helper()
+	return create(t, c, "files", 0)
+}
+
+func create(t testing.TB, c *mediumtest.Cluster, name string, cache int64) *Volume {
+	t.Helper()
+	v := &Volume{t: t, c: c, owner: c.Owner("owner"), cache: cache}
 	rec, err := medium.Create(context.Background(), v.owner.Options(), catalog.Medium{
-		Name: "files", Kind: catalog.KindVolume, Owner: "root", Size: atoll.MaxVolumeSize,
+		Name: name, Kind: catalog.KindVolume, Owner: "root", Size: atoll.MaxVolumeSize,
 		Policy: catalog.Policy{Replicas: 3, Segment: 2000},
 	})
 	if err != nil {
@@ -47,7 +68,7 @@ func New(t testing.TB, c *mediumtest.Cluster) *Volume {
 func (v *Volume) open() {
 	v.t.Helper()
 	var err error
-	if v.Volume, err = volume.Open(context.Background(), volume.OnMedium(v.med), volume.Options{CacheBytes: 16 << 20}); err != nil {
+	if v.Volume, err = volume.Open(context.Background(), faultyStore{volume.OnMedium(v.med), v}, volume.Options{CacheBytes: v.cache}); err != nil {
 		v.t.Fatal(err)
 	}
 }

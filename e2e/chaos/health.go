@@ -1,0 +1,55 @@
+package chaos
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+)
+
+// healthyWindow is how long status may say HEALTHY while a client is not served.
+// It is longer than a step may take, so that one lost request is not enough.
+const healthyWindow = stepTimeout + 10*time.Second
+
+// healthWatch asks the servers in turn for their status, and notes when all say
+// HEALTHY for a whole window in which some client has had no success.
+type healthWatch struct {
+	servers  []*Server
+	unserved func(since time.Time) error
+
+	mu    sync.Mutex // guards the fields below
+	since time.Time  // of the unbroken run of HEALTHY answers; zero outside one
+	wrong error
+}
+
+func (h *healthWatch) run(ctx context.Context) {
+	h.observe(time.Now(), false)
+	for i := 0; pause(ctx, time.Second) == nil; i++ {
+		ask, cancel := context.WithTimeout(ctx, askTime)
+		text, err := h.servers[i%len(h.servers)].Atoll(ask, "status")
+		cancel()
+		h.observe(time.Now(), err == nil && strings.HasPrefix(text, "HEALTHY"))
+	}
+}
+
+func (h *healthWatch) observe(now time.Time, healthy bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch {
+	case !healthy:
+		h.since = time.Time{}
+	case h.since.IsZero():
+		h.since = now
+	case h.wrong == nil && now.Sub(h.since) >= healthyWindow:
+		if err := h.unserved(now.Add(-healthyWindow)); err != nil {
+			h.wrong = fmt.Errorf("%w: status said HEALTHY for %v while %w", errWrong, healthyWindow, err)
+		}
+	}
+}
+
+func (h *healthWatch) err() error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.wrong
+}

@@ -1,0 +1,285 @@
+package gateways_test
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"fmt"
+	iofs "io/fs"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/host/hosttest"
+)
+
+// patience bounds the wait for what must happen eventually, also on a loaded machine.
+const patience = 90 * time.Second
+
+// maxConnections is the limit of server b.
+const maxConnections = 16
+
+// The environment variables that name other programs.
+const (
+	entryProgram   = "ATOLL_ENTRY_PROGRAM"
+	primaryProgram = "ATOLL_PRIMARY_PROGRAM"
+)
+
+// user is a set of credentials. The zero user has none.
+type user struct {
+	name, password string
+	certificates   []tls.Certificate
+}
+
+// cluster is a storage server and three gateway servers.
+type cluster struct {
+	dir          string
+	store        *server // has the catalog and the disks, and is never disturbed
+	entry        *server // clients connect here
+	a, b         *server // take turns as primary
+	owner, other user
+	flooding     sync.Mutex // held while a test exhausts the connections of b
+}
+
+// server is a process of the program.
+type server struct {
+	name            string
+	api, nbd, redis string      // TCP addresses
+	token           string      // root's
+	root            *api.Client // on its Unix socket
+	cmd             *exec.Cmd
+	done            chan struct{} // closed when the process has ended
+	exit            error
+	log             string // path
+}
+
+func startCluster(t *testing.T) *cluster {
+	dir, err := os.MkdirTemp("", "agw-") // short: the length of a socket's path is limited
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	c := &cluster{dir: dir}
+	program := build(t, dir)
+	c.store = c.start(t, program, "store", "--roles", "controller,node", "--spare", "0", "--disk-limit", "4G")
+	join := func(name, env string, flags ...string) *server {
+		token := must(t, c.store.root.Cluster.CreateToken, &atollv1.CreateTokenRequest{}).Token
+		return c.start(t, cmp.Or(os.Getenv(env), program), name, append(flags, "--roles", "gateway", "--join", c.store.api, "--token", token)...)
+	}
+	var limit []string
+	if os.Getenv(primaryProgram) == "" {
+		limit = []string{"--max-connections", strconv.Itoa(maxConnections)}
+	}
+	c.entry, c.a, c.b = join("entry", entryProgram), join("a", primaryProgram), join("b", primaryProgram, limit...)
+	c.owner, c.other = c.addUser(t, "anna"), c.addUser(t, "bert")
+	return c
+}
+
+// build compiles the program. It lists the sources so that "go test" does not reuse a result
+// after they have changed.
+func build(t *testing.T, dir string) string {
+	for _, tree := range []string{"../../cmd", "../../internal"} {
+		if err := filepath.WalkDir(tree, func(_ string, _ iofs.DirEntry, err error) error { return err }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	program := filepath.Join(dir, "atoll")
+	cmd := exec.Command("go", "build", "-o", program, "../../cmd/atoll")
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("build the program: %v\n%s", err, out)
+	}
+	return program
+}
+
+// start runs a server on which every gateway asks for credentials, and waits until it is ready.
+func (c *cluster) start(t *testing.T, program, name string, flags ...string) *server {
+	port, err := hosttest.Ports(5)
+	if err != nil {
+		t.Fatal(err)
+	}
+	addr := func(i int) string { return fmt.Sprintf("127.0.0.1:%d", port+i) }
+	home := filepath.Join(c.dir, name)
+	s := &server{name: name, api: addr(0), nbd: addr(3), redis: addr(4), done: make(chan struct{}), log: home + ".log"}
+	log, err := os.Create(s.log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	notify, err := net.ListenPacket("unixgram", home+".notify")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Redis asks for TLS and a login on every host name but "localhost" as it is spelled
+	// there. This spelling gets both and stays on loopback.
+	redis := strings.Replace(s.redis, "127.0.0.1", "LOCALHOST", 1)
+	s.cmd = exec.Command(program, append([]string{
+		"server", "--data", home, "--host", name, "--listen", s.api, "--nbd", s.nbd, "--nbd-auth", "users",
+		"--redis", redis, "--curve-auth", "strict", "--curve-sizes", "any",
+	}, flags...)...)
+	s.cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "ATOLL_CONFIG=/dev/null", "ATOLL_RUNTIME_DIR=" + home + ".run", "NOTIFY_SOCKET=" + home + ".notify"}
+	s.cmd.Dir, s.cmd.Stdout, s.cmd.Stderr = c.dir, log, log
+	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if err := s.cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		s.exit = s.cmd.Wait()
+		_ = notify.Close()
+		close(s.done)
+	}()
+	t.Cleanup(func() {
+		s.kill()
+		if t.Failed() {
+			t.Logf("log of server %s:\n%s", name, s.tail(25))
+		}
+	})
+	s.awaitReady(t, notify, home)
+	return s
+}
+
+func (s *server) awaitReady(t *testing.T, notify net.PacketConn, home string) {
+	_ = notify.SetReadDeadline(time.Now().Add(patience))
+	for text := make([]byte, 4096); !strings.Contains(string(text), "READY=1"); {
+		if _, _, err := notify.ReadFrom(text); err != nil {
+			t.Fatalf("server %s did not start: %v", s.name, err)
+		}
+	}
+	token, err := os.ReadFile(filepath.Join(home, "credential"))
+	if err == nil {
+		s.root, err = api.NewClient("unix:"+filepath.Join(home, "api.sock"), api.Credential{}, nil)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.token = strings.TrimSpace(string(token))
+}
+
+// tail returns the last lines of the server's log.
+func (s *server) tail(n int) string {
+	text, _ := os.ReadFile(s.log)
+	lines := strings.SplitAfter(string(text), "\n")
+	return strings.Join(lines[max(0, len(lines)-n):], "")
+}
+
+func (s *server) signal(sig syscall.Signal) { _ = s.cmd.Process.Signal(sig) } // it may have ended
+
+func (s *server) kill() {
+	s.signal(syscall.SIGKILL)
+	<-s.done
+}
+
+// stop fails the test unless the server exits with status 0 on SIGTERM.
+func (s *server) stop(t *testing.T) {
+	s.signal(syscall.SIGTERM)
+	select {
+	case <-s.done:
+		if s.exit != nil {
+			t.Errorf("server %s did not stop cleanly: %v", s.name, s.exit)
+		}
+	case <-time.After(patience):
+		s.signal(syscall.SIGQUIT)
+		<-s.done
+		t.Fatalf("server %s did not stop within %v:\n%s", s.name, patience, s.tail(1000))
+	}
+}
+
+// client returns a client of the server's API over TCP.
+func (s *server) client(u user) (*api.Client, error) {
+	return api.NewClient(s.api, api.Credential{User: u.name, Password: u.password}, nil)
+}
+
+// addUser creates a user with a password, a certificate and a directory of the same name.
+func (c *cluster) addUser(t *testing.T, name string) user {
+	u := user{name: name, password: rand.Text()}
+	root := c.store.root
+	must(t, root.Users.CreateUser, &atollv1.CreateUserRequest{Name: name, Password: u.password})
+	must(t, root.Names.MakeDirectory, &atollv1.MakeDirectoryRequest{Path: name, Owner: name})
+	pem := must(t, root.Users.CertifyUser, &atollv1.CertifyUserRequest{Name: name})
+	certificate, err := tls.X509KeyPair([]byte(pem.Certificate), []byte(pem.Key))
+	if err != nil {
+		t.Fatal(err)
+	}
+	u.certificates = []tls.Certificate{certificate}
+	return u
+}
+
+// tls returns the user's TLS configuration. It accepts any server: the test started them all.
+func (u user) tls() *tls.Config {
+	return &tls.Config{Certificates: u.certificates, InsecureSkipVerify: true}
+}
+
+// create makes a medium of the kind that belongs to u.
+func (c *cluster) create(t *testing.T, u user, kind, name string) {
+	r := &atollv1.CreateVolumeRequest{Name: name, Kind: kind, Owner: u.name}
+	if kind == "volume" {
+		r.SizeBytes, r.Cache = 64<<20, "writethrough"
+	}
+	must(t, c.store.root.Volumes.CreateVolume, r)
+}
+
+// move makes s the primary of a medium, whoever uses it.
+func (c *cluster) move(t *testing.T, name string, s *server) {
+	eventually(t, "move "+name+" to "+s.name, func(ctx context.Context) error {
+		_, err := c.store.root.Volumes.MoveVolume(ctx, connect.NewRequest(&atollv1.MoveVolumeRequest{Name: name, To: s.api, Force: true}))
+		return err
+	})
+}
+
+// primary returns the name of the server that has a medium open.
+func (c *cluster) primary(t *testing.T, name string) string {
+	return must(t, c.store.root.Volumes.GetVolume, &atollv1.GetVolumeRequest{Name: name}).Server
+}
+
+// must makes a call of the API that has to succeed.
+func must[Q, R any](t *testing.T, call func(context.Context, *connect.Request[Q]) (*connect.Response[R], error), request *Q) *R {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	reply, err := call(ctx, connect.NewRequest(request))
+	if err != nil {
+		t.Fatalf("%T: %v", request, err)
+	}
+	return reply.Msg
+}
+
+// bounded runs fn and fails the test if it hangs. The context of fn outlasts that, so that
+// only the server can have ended the call.
+func bounded(t *testing.T, what string, fn func(context.Context) error) error {
+	t.Helper()
+	result := make(chan error, 1)
+	go func() { result <- fn(t.Context()) }()
+	select {
+	case err := <-result:
+		return err
+	case <-time.After(patience):
+		t.Fatalf("%s: no reply within %v", what, patience)
+		return nil
+	}
+}
+
+// eventually retries fn until it succeeds.
+func eventually(t *testing.T, what string, fn func(context.Context) error) {
+	t.Helper()
+	for end := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
+		err := bounded(t, what, fn)
+		if err == nil {
+			return
+		}
+		if time.Now().After(end) {
+			t.Fatalf("%s: still failing after %v: %v", what, patience, err)
+		}
+	}
+}

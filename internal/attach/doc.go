@@ -1,0 +1,9 @@
+// Package attach is the cluster's side of a local block device. It records the attachment at
+// the volume's primary, keeps a list of gateways, and gives package replay a connection
+// whenever it needs one.
+//
+// Each attempt to connect has a higher generation. The primary ends the attachment's earlier
+// connection before it admits the next, so the device may change gateways while writes are
+// unanswered. A server of the first release knows neither records nor generations: the device
+// then stays with the gateway that has its unanswered writes.
+package attach

@@ -1,0 +1,164 @@
+package attach
+
+import (
+	"context"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/gateway/nbd"
+)
+
+const (
+	// refreshEvery is how often the list is renewed, with the access keys in it, which last a
+	// day. A failed round of connections renews it too, at most once in refreshPause.
+	refreshEvery = 10 * time.Minute
+	refreshPause = time.Second
+	// refreshTimeout bounds each call for it.
+	refreshTimeout = 5 * time.Second
+	// demoteFor is how long a gateway that did not answer is tried last.
+	demoteFor = time.Minute
+)
+
+// gateways are the addresses at which the volume can be opened.
+type gateways struct {
+	stale chan struct{}
+	mu    struct {
+		sync.Mutex
+		list    []nbd.Address // the best first
+		used    nbd.Address   // last; it is kept when a list lacks it
+		demoted map[string]time.Time
+	}
+}
+
+// inOrder returns the addresses, those that have lately timed out last.
+func (g *gateways) inOrder() []nbd.Address {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for addr, since := range g.mu.demoted {
+		if time.Since(since) > demoteFor {
+			delete(g.mu.demoted, addr)
+		}
+	}
+	list := slices.Clone(g.mu.list)
+	slices.SortStableFunc(list, func(a, b nbd.Address) int { return g.mu.demoted[a.Addr].Compare(g.mu.demoted[b.Addr]) })
+	return list
+}
+
+func (g *gateways) demote(addr nbd.Address) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.mu.demoted == nil {
+		g.mu.demoted = map[string]time.Time{}
+	}
+	g.mu.demoted[addr.Addr] = time.Now()
+}
+
+func (g *gateways) use(addr nbd.Address) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.mu.used = addr
+	delete(g.mu.demoted, addr.Addr)
+}
+
+// set replaces the list. With keep, the old addresses stay behind the new ones.
+func (g *gateways) set(list []nbd.Address, keep bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if keep {
+		list = append(list, g.mu.list...)
+	}
+	g.mu.list = nil
+	for _, a := range append(list, g.mu.used) {
+		if a.Addr != "" && !slices.ContainsFunc(g.mu.list, func(b nbd.Address) bool { return a.Addr == b.Addr }) {
+			g.mu.list = append(g.mu.list, a)
+		}
+	}
+}
+
+// expire asks for a new list.
+func (g *gateways) expire() {
+	select {
+	case g.stale <- struct{}{}:
+	default:
+	}
+}
+
+// refreshGateways renews the list until ctx ends. Connections do not wait for that.
+func (v *Volume) refreshGateways(ctx context.Context) {
+	for {
+		select {
+		case <-v.gateways.stale:
+		case <-time.After(refreshEvery):
+		case <-ctx.Done():
+			return
+		}
+		asked, cancel := context.WithTimeout(ctx, refreshTimeout)
+		described, err := v.describe(asked)
+		cancel()
+		if err == nil { // else the old list is the best there is
+			v.findGateways(ctx, described)
+		}
+		select {
+		case <-time.After(refreshPause):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// findGateways lists the primary's addresses, the socket of the server that the API belongs
+// to, and the TCP addresses of all gateways. It does without what it cannot find out.
+func (v *Volume) findGateways(ctx context.Context, described *atollv1.Volume) {
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	var sockets, remote []nbd.Address
+	var pattern nbd.Address // the key and the TLS mode
+	for _, a := range parseURLs(described.Urls) {
+		if a.Network == "unix" {
+			sockets = append(sockets, a)
+		} else {
+			remote, pattern = append(remote, a), a
+		}
+	}
+	status, err := v.o.API.Cluster.GetStatus(ctx, connect.NewRequest(&atollv1.GetStatusRequest{}))
+	complete := err == nil
+	if complete {
+		remote = append(remote, tcpGateways(status.Msg.Processes, pattern)...)
+	}
+	// A list of volumes is not forwarded, so it has the addresses of the server that answers.
+	listed, err := v.o.API.Volumes.ListVolumes(ctx, connect.NewRequest(&atollv1.ListVolumesRequest{Limit: 1}))
+	if complete = complete && err == nil; err == nil && len(listed.Msg.Volumes) > 0 {
+		own := parseURLs(listed.Msg.Volumes[0].Urls)
+		sockets = append(sockets, slices.DeleteFunc(own, func(a nbd.Address) bool { return a.Network != "unix" })...)
+	}
+	v.gateways.set(append(sockets, remote...), !complete)
+}
+
+func parseURLs(urls []string) (list []nbd.Address) {
+	for _, u := range urls {
+		if a, err := nbd.ParseURI(u); err == nil {
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+// tcpGateways returns the servers' NBD addresses in the form of pattern. A loopback address is
+// another machine's own, unless the whole server listens on loopback.
+func tcpGateways(servers []*atollv1.Process, pattern nbd.Address) (list []nbd.Address) {
+	for _, p := range servers {
+		if local := isLoopback(p.Nbd); p.Nbd != "" && (!local || isLoopback(p.Api)) {
+			list = append(list, nbd.Address{Network: "tcp", Addr: p.Nbd, TLS: pattern.TLS || !local, Export: pattern.Export})
+		}
+	}
+	return list
+}
+
+func isLoopback(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr) // no address is no loopback
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}

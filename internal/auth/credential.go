@@ -1,0 +1,95 @@
+package auth
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// ErrAnonymous refuses a client that has shown no valid credential. It does not say whether
+// the medium exists.
+var ErrAnonymous = fmt.Errorf("this server requires authentication: %w", atoll.ErrDenied)
+
+// Credential is what a gateway knows of its client. The zero Credential is anonymous.
+type Credential struct {
+	known Principal
+	user  string
+	tls   *tls.ConnectionState
+	key   string
+}
+
+// Trusted is the credential of a client that needs none: one on the server's Unix socket or on
+// an address without login, or another server.
+func Trusted() Credential { return Known(Principal{Name: catalog.Root, Admin: true}) }
+
+// Known is the credential of a principal that was authenticated for this request.
+func Known(p Principal) Credential { return Credential{known: p} }
+
+// LoggedIn is the credential of a user who logged in earlier on a connection. The user is
+// looked up each time, and may have been deleted or demoted since.
+func LoggedIn(user string) Credential {
+	if user == catalog.Root {
+		return Trusted()
+	}
+	return Credential{user: user}
+}
+
+// Certificate is the credential of a TLS client. It is anonymous if state is nil or has no
+// certificate.
+func Certificate(state *tls.ConnectionState) Credential { return Credential{tls: state} }
+
+// WithKey adds a volume's key (Keys), which opens that volume for anyone.
+func (c Credential) WithKey(key string) Credential {
+	c.key = key
+	return c
+}
+
+// HasKey reports whether WithKey has added one.
+func (c Credential) HasKey() bool { return c.key != "" }
+
+// Identify returns whose a credential is. It fails with ErrDenied for a user who does not exist.
+func (l *Service) Identify(ctx context.Context, c Credential) (Principal, error) {
+	name, member, err := l.identity.UserOf(c.tls)
+	switch {
+	case err != nil:
+		return Principal{}, err
+	case member:
+		return Trusted().known, nil
+	case c.user != "":
+		name = c.user
+	case name == "":
+		return c.known, nil
+	}
+	u, err := l.cat.User(ctx, name)
+	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
+		err = api.WithHint(fmt.Errorf("user %q does not exist: %w", name, atoll.ErrDenied), fmt.Sprintf("%q creates the user", "atoll user add "+name))
+	}
+	if err != nil {
+		return Principal{}, err
+	}
+	return PrincipalOf(u), nil
+}
+
+// Permit returns ErrDenied unless who, identified from c, may take an action on a medium.
+// what is the medium's kind in words.
+func (l *Service) Permit(who Principal, c Credential, act Action, what string, rec catalog.Medium) error {
+	switch {
+	case who.May(act, rec.Owner):
+		return nil
+	case c.key != "" && act != Administer:
+		if l.Keys.Opens(rec, c.key, time.Now()) {
+			return nil
+		}
+		return api.WithHint(fmt.Errorf("the key has expired or is not for %s %q: %w", what, rec.Name, atoll.ErrDenied),
+			fmt.Sprintf("%q prints a URL with a new key", "atoll volume url "+rec.Name))
+	case who.Anonymous():
+		return ErrAnonymous
+	}
+	return who.Check(act, what, rec.Name, rec.Owner)
+}

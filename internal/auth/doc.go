@@ -1,0 +1,11 @@
+// Package auth authenticates users and decides what they may use.
+//
+// A gateway describes its client by a Credential: a certificate, a volume's key, a user who
+// logged in, or trust. Service.Identify turns that into a Principal, and Principal.May is the one
+// rule for all gateways and the control API: the owner or an administrator. MiMei's rights
+// and Curve's rules for directories are applied on top of it. MiMei's can give more than ownership
+// does, so it acts as a Principal that keeps its directory (Principal.Dir).
+//
+// Users are records of the catalog. Hashing a password takes 19 MiB, so all of it goes
+// through a few slots, and a password that was right is remembered as a keyed hash.
+package auth

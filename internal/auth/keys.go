@@ -1,0 +1,79 @@
+package auth
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base32"
+	"encoding/binary"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// Keys makes and checks keys of volumes. A key is 32 characters, base32 of
+//
+//	u32 end, Unix time, big endian
+//	16 bytes of HMAC-SHA256 over "atoll nbd 1\n", the medium's id, end, its owner
+//
+// under a secret that all servers share, so that any gateway takes it. It opens the
+// volume and its versions until it ends, the volume gets another owner, or the secret is
+// drawn anew, as a server that knew it is not to be trusted any more.
+type Keys struct{ secret atomic.Pointer[[]byte] }
+
+// Load takes the secret as it is now.
+func (k *Keys) Load(ctx context.Context, cat *catalog.Catalog) error {
+	secret, err := cat.Secret(ctx, "nbd")
+	if err == nil {
+		k.secret.Store(&secret)
+	}
+	return err
+}
+
+// Reload takes the secret again, if it was loaded before.
+func (k *Keys) Reload(ctx context.Context, cat *catalog.Catalog) error {
+	if k.secret.Load() == nil {
+		return nil
+	}
+	return k.Load(ctx, cat)
+}
+
+// KeyLife is how long a key opens a volume. Clients that live longer show a
+// certificate, or ask the API again when they connect anew.
+const KeyLife = 24 * time.Hour
+
+const (
+	keyMAC  = 16
+	KeyText = 32
+)
+
+func keyEncoding() *base32.Encoding {
+	return base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
+}
+
+// IsKey tells keys from the ids of imports, which are shorter.
+func IsKey(secret string) bool { return len(secret) == KeyText }
+
+// Issue makes a key for a volume.
+func (k *Keys) Issue(rec catalog.Medium, end time.Time) string {
+	at := binary.BigEndian.AppendUint32(nil, uint32(end.Unix()))
+	return keyEncoding().EncodeToString(append(at, k.sum(rec, at)...))
+}
+
+func (k *Keys) sum(rec catalog.Medium, end []byte) []byte {
+	h := hmac.New(sha256.New, *k.secret.Load())
+	fmt.Fprintf(h, "atoll nbd 1\n%v%s%s", rec.ID, end, rec.Owner)
+	return h.Sum(nil)[:keyMAC]
+}
+
+// Opens reports whether a key is one of the volume's and has not ended.
+func (k *Keys) Opens(rec catalog.Medium, key string, now time.Time) bool {
+	raw, err := keyEncoding().DecodeString(key)
+	if err != nil || len(raw) != 4+keyMAC || k.secret.Load() == nil {
+		return false
+	}
+	end := raw[:4]
+	return hmac.Equal(raw[4:], k.sum(rec, end)) && now.Unix() < int64(binary.BigEndian.Uint32(end))
+}

@@ -1,0 +1,38 @@
+package auth
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// Login implements api.Rights.
+func (l *Service) Login(ctx context.Context, name, password string) (api.Caller, error) {
+	wrong := fmt.Errorf("user %q or its password is wrong: %w", name, atoll.ErrDenied)
+	u, err := l.cat.User(ctx, name)
+	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) || err == nil && u.Hash == "" {
+		return api.Caller{}, wrong
+	}
+	if err == nil {
+		err = l.Verify(ctx, u, password)
+	}
+	if errors.Is(err, atoll.ErrDenied) {
+		err = wrong
+	}
+	if err != nil {
+		return api.Caller{}, err
+	}
+	return PrincipalOf(u).Caller(), nil
+}
+
+// Now implements api.Rights.
+func (l *Service) Now(ctx context.Context, name string) (api.Caller, string, error) {
+	u, err := l.cat.User(ctx, name)
+	if err != nil {
+		return api.Caller{}, "", err
+	}
+	return PrincipalOf(u).Caller(), u.Hash, nil
+}

@@ -1,0 +1,70 @@
+package auth
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// Principal is an authenticated user. The zero Principal is anonymous and may do nothing.
+type Principal struct {
+	Name  string
+	Admin bool
+	// Dir is the directory of a gateway that keeps rights of its own to the media there, as
+	// MiMei does. The principal may read, write and create all that lies in it.
+	Dir string
+}
+
+// Action is what a principal wants to do with a medium or a directory.
+type Action int
+
+// The zero Action is the one that the fewest may take.
+const (
+	// Administer is for administrators only, whoever the owner is.
+	Administer Action = iota
+	// Write changes a thing, or opens it so that it can be changed.
+	Write
+	// Read looks at a thing, or sees it in a list.
+	Read
+)
+
+// PrincipalOf returns the principal of a user's record.
+func PrincipalOf(u catalog.User) Principal {
+	return Principal{Name: u.Name, Admin: u.Admin || u.Name == catalog.Root}
+}
+
+// FromCaller returns the principal of a caller that the API has authenticated.
+func FromCaller(c api.Caller) Principal { return Principal{Name: c.Name, Admin: c.Root, Dir: c.Dir} }
+
+// Caller returns the principal of the API call or HTTP request that ctx belongs to.
+func Caller(ctx context.Context) Principal { return FromCaller(api.CallerOf(ctx)) }
+
+// Caller returns the principal as a caller of the API.
+func (p Principal) Caller() api.Caller { return api.Caller{Name: p.Name, Root: p.Admin, Dir: p.Dir} }
+
+// Anonymous reports whether the principal is nobody.
+func (p Principal) Anonymous() bool { return p == Principal{} }
+
+// May is the rule of ownership: administrators may do everything, and other users may read and
+// write what they own.
+func (p Principal) May(act Action, owner string) bool {
+	return p.Admin || act != Administer && p.Name != "" && p.Name == owner
+}
+
+// Keeps reports whether a path lies in the principal's Dir.
+func (p Principal) Keeps(path string) bool { return p.Dir != "" && strings.HasPrefix(path, p.Dir+"/") }
+
+// Check returns ErrDenied unless May or Keeps allows the action. what and name describe the thing.
+func (p Principal) Check(act Action, what, name, owner string) error {
+	switch {
+	case p.May(act, owner), act != Administer && p.Keeps(name):
+		return nil
+	case act == Administer:
+		return api.WithHint(fmt.Errorf("only administrators may do this with %s %q: %w", what, name, atoll.ErrDenied), "ask an administrator")
+	}
+	return api.WithHint(fmt.Errorf("%s %q belongs to another user: %w", what, name, atoll.ErrDenied), "ask its owner or an administrator")
+}

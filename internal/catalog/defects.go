@@ -1,0 +1,95 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// DefectCode says what is wrong with a medium. It is the Code of the Problem that shows it.
+type DefectCode string
+
+// Defects of a medium.
+const (
+	DefectDamaged      DefectCode = "medium-damaged"      // a full check found what no replica can repair
+	DefectInconsistent DefectCode = "medium-inconsistent" // a check without repair found a fault
+	DefectRepaired     DefectCode = "medium-repaired"     // the last full check repaired something
+	DefectInDoubt      DefectCode = "medium-in-doubt"     // it does not open: too few replicas vouch for its last writes
+	DefectIncomplete   DefectCode = "medium-incomplete"   // some of its segments lack replicas or shards
+)
+
+// DefectKey identifies a defect.
+type DefectKey struct {
+	Medium atoll.MediumID
+	Code   DefectCode
+}
+
+// Defect is something that was found wrong with a medium. Unlike the problems of a process
+// it outlasts the medium's closing and the server that found it.
+type Defect struct {
+	Name     string    `json:"name"`               // of the medium
+	Removed  bool      `json:"removed,omitempty"`  // it is in the trash, or only clones need it
+	Detail   string    `json:"detail,omitempty"`   // what was found
+	Forcible bool      `json:"forcible,omitempty"` // of DefectInDoubt: an operator can have it opened anyway
+	Since    time.Time `json:"since"`
+}
+
+// MaxDefects bounds the defects of one code: every server keeps all in memory.
+const MaxDefects = 4096
+
+func defectKey(k DefectKey) string { return defectPrefix + k.Medium.String() + "/" + string(k.Code) }
+
+func parseDefectKey(key string) (DefectKey, error) {
+	medium, code, _ := strings.Cut(strings.TrimPrefix(key, defectPrefix), "/")
+	id, err := atoll.ParseMediumID(medium)
+	if err != nil {
+		return DefectKey{}, fmt.Errorf("parse key %q: %w", key, atoll.ErrCorrupt)
+	}
+	return DefectKey{id, DefectCode(code)}, nil
+}
+
+// SetDefect records a defect, unless the medium is gone. ErrTooLarge beyond MaxDefects.
+func (c *Catalog) SetDefect(ctx context.Context, k DefectKey, d Defect) error {
+	others := 0
+	for have := range c.State().Defects {
+		if have.Code == k.Code && have != k {
+			others++
+		}
+	}
+	if others >= MaxDefects {
+		return fmt.Errorf("record %s of medium %v: %d are recorded: %w", k.Code, k.Medium, others, atoll.ErrTooLarge)
+	}
+	if d.Detail = cutText(d.Detail); d.Since.IsZero() {
+		d.Since = now()
+	}
+	w, key := c.mark(), defectKey(k)
+	return c.changeState(ctx, w, Txn{
+		If: []Cmp{{Key: recordKey(k.Medium), Kind: IfExists}}, Then: []Op{{Key: key, Value: encode(w, d)}}, Read: []string{key},
+	})
+}
+
+// ClearDefect removes a defect if State shows it.
+func (c *Catalog) ClearDefect(ctx context.Context, k DefectKey) error {
+	if _, is := c.State().Defects[k]; !is {
+		return nil
+	}
+	key := defectKey(k)
+	return c.changeState(ctx, "", Txn{If: []Cmp{{Key: key, Kind: IfExists}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
+}
+
+// changeState commits a transaction whose condition may fail, and waits for State to show it.
+func (c *Catalog) changeState(ctx context.Context, w string, t Txn) error {
+	ctx, done := bound(ctx)
+	defer done()
+	res, ok, err := c.commit(ctx, w, t)
+	if err != nil {
+		return fmt.Errorf("write %s: %w", t.Then[0].Key, err)
+	}
+	if ok {
+		c.await(ctx, res.Rev)
+	}
+	return nil
+}

@@ -1,0 +1,105 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// garbagePrefix has a Usage for each closed medium that holds dead bytes worth reclaiming.
+// It is a hint: nothing but speed depends on it.
+const garbagePrefix = root + "media/garbage/"
+
+// maxGarbage is how many such media Garbage lists.
+const maxGarbage = 4096
+
+// ProcessSpace is what the media that a process has open take without holding data in it,
+// in bytes of all copies.
+type ProcessSpace struct {
+	Open        int64 `json:"open,omitempty"`        // set aside for open segments
+	Reclaimable int64 `json:"reclaimable,omitempty"` // dead; the leader adds that of closed media
+	// While space is short: what a writer can wait for, and whether work under way may free more.
+	Coming  int64 `json:"coming,omitempty"`
+	Pending bool  `json:"pending,omitempty"`
+}
+
+// SetSpace records a process's ProcessSpace. ErrFenced if the session has ended.
+func (s *Session) SetSpace(ctx context.Context, space ProcessSpace) error {
+	return s.record(ctx, func(p *Process) { p.Space = space })
+}
+
+// SetGarbage records how many bytes, of all copies, a medium that is being closed could give back.
+func (c *Catalog) SetGarbage(ctx context.Context, id atoll.MediumID, bytes int64) error {
+	ctx, done := bound(ctx)
+	defer done()
+	w, key := c.mark(), garbagePrefix+id.String()
+	if _, _, err := c.commit(ctx, w, Txn{Then: []Op{{Key: key, Value: encode(w, Usage{bytes})}}, Read: []string{key}}); err != nil {
+		return fmt.Errorf("record the garbage of medium %v: %w", id, err)
+	}
+	return nil
+}
+
+// ClearGarbage removes what SetGarbage recorded. It writes only if there is something.
+func (c *Catalog) ClearGarbage(ctx context.Context, id atoll.MediumID) error {
+	ctx, done := bound(ctx)
+	defer done()
+	key := garbagePrefix + id.String()
+	got, err := c.read(ctx, key)
+	if err == nil && got[0].Mod != 0 {
+		_, _, err = c.commit(ctx, "", Txn{If: []Cmp{{Key: key, Rev: got[0].Mod}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
+	}
+	if err != nil {
+		return fmt.Errorf("clear the garbage record of medium %v: %w", id, err)
+	}
+	return nil
+}
+
+// Garbage returns what SetGarbage recorded, of 4096 media at most.
+func (c *Catalog) Garbage(ctx context.Context) (map[atoll.MediumID]int64, error) {
+	ctx, done := bound(ctx)
+	defer done()
+	kvs, _, err := c.scan(ctx, garbagePrefix, "", maxGarbage)
+	if err != nil {
+		return nil, fmt.Errorf("list closed media with garbage: %w", err)
+	}
+	out := make(map[atoll.MediumID]int64, len(kvs))
+	for _, kv := range kvs {
+		id, err := atoll.ParseMediumID(kv.Key[len(garbagePrefix):])
+		var u Usage
+		if err == nil {
+			err = decode(kv, &u)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("list closed media with garbage: %w", err)
+		}
+		out[id] = u.Bytes
+	}
+	return out, nil
+}
+
+// SpaceUse divides the raw bytes of the nodes that are up. The four parts add up to Total.
+type SpaceUse struct {
+	Total       int64
+	Used        int64 // data of media and their versions, with headers and maps
+	Reserved    int64 // what is left of the nodes' reserves, and the unwritten part of open segments
+	Reclaimable int64 // deleted or overwritten; comes back when it is needed
+	Free        int64 // for users, now
+}
+
+// SpaceUse returns what the nodes and processes last reported.
+func (st *State) SpaceUse() (u SpaceUse) {
+	for _, n := range st.Nodes {
+		if r := n.Report; n.Up && n.State != NodeRemoved {
+			kept := min(atoll.ReservesFor(r.Total).Users, r.Free)
+			u.Total, u.Used = u.Total+r.Total, u.Used+r.Total-r.Free
+			u.Reserved, u.Free = u.Reserved+kept, u.Free+r.Free-kept
+		}
+	}
+	for _, p := range st.Processes { // their reports are not of the same moment
+		open := min(p.Space.Open, u.Used)
+		dead := min(p.Space.Reclaimable, u.Used-open)
+		u.Used, u.Reserved, u.Reclaimable = u.Used-open-dead, u.Reserved+open, u.Reclaimable+dead
+	}
+	return u
+}

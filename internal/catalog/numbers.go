@@ -1,0 +1,76 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// A process reserves numbers in blocks. A block doubles when the one before lasted
+// less than blockLife, so a burst of creates seldom touches the shared counter, and a
+// quiet cluster keeps its numbers small.
+const (
+	minNumberBlock = 16
+	maxNumberBlock = 4096
+	blockLife      = time.Second
+)
+
+// numberPool holds the numbers that a process has reserved and not given out.
+type numberPool struct {
+	lock       chan struct{} // of capacity 1; guards the fields below, also during a refill
+	next, left uint64
+	block      uint64
+	refilled   time.Time
+}
+
+// number draws a small number that no entry of the tree had before. One caller at a
+// time refills the pool; the others wait for it instead of racing for the counter.
+func (c *Catalog) number(ctx context.Context) (uint64, error) {
+	p := &c.numbers
+	select {
+	case p.lock <- struct{}{}:
+		defer func() { <-p.lock }()
+	case <-ctx.Done():
+		return 0, fmt.Errorf("draw a number: %w: %w", ctx.Err(), atoll.ErrTimeout)
+	}
+	if p.left == 0 {
+		block := uint64(minNumberBlock)
+		if time.Since(p.refilled) < blockLife {
+			block = min(2*p.block, maxNumberBlock)
+		}
+		first, err := c.reserveNumbers(ctx, block)
+		if err != nil {
+			return 0, fmt.Errorf("draw a number: %w", err)
+		}
+		p.next, p.left, p.block, p.refilled = first, block, block, time.Now()
+	}
+	p.next, p.left = p.next+1, p.left-1
+	return p.next - 1, nil
+}
+
+// reserveNumbers advances the shared counter by n and returns the first number of
+// the block. It retries until ctx ends: each lost race is another process's success.
+func (c *Catalog) reserveNumbers(ctx context.Context, n uint64) (uint64, error) {
+	got, err := c.read(ctx, keyLastEntry)
+	if err != nil {
+		return 0, err
+	}
+	for counter := got[0]; ; {
+		var last uint64
+		if counter.Mod != 0 {
+			if err := decode(counter, &last); err != nil {
+				return 0, err
+			}
+		}
+		w := c.mark()
+		res, ok, err := c.commit(ctx, w, Txn{
+			If: []Cmp{{Key: keyLastEntry, Rev: counter.Mod}}, Then: []Op{{Key: keyLastEntry, Value: encode(w, last+n)}}, Read: []string{keyLastEntry},
+		})
+		if err != nil || ok {
+			return last + 1, err
+		}
+		counter = res.Got[0]
+	}
+}

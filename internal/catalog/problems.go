@@ -1,0 +1,55 @@
+package catalog
+
+import (
+	"context"
+	"strings"
+)
+
+// Severity says what a problem takes from the health of the cluster.
+type Severity string
+
+// Severities, from the mildest.
+const (
+	SeverityNote     Severity = "note"     // could be better; the cluster is healthy
+	SeverityDegraded Severity = "degraded" // everything works, with less redundancy than wanted
+	SeverityCritical Severity = "critical" // some data cannot be read or written
+)
+
+// Problem is one thing that is wrong with the cluster, and how to fix it. Code and
+// Object identify it for as long as it lasts; Text may change meanwhile.
+type Problem struct {
+	Code     string   `json:"code"` // stable, for programs: "node-down"
+	Severity Severity `json:"severity"`
+	Object   string   `json:"object,omitempty"` // what it is about, if there can be several of a code
+	Text     string   `json:"text"`             // a sentence without a full stop
+	Fix      string   `json:"fix,omitempty"`    // what to do, with the command
+	// Private says that Object, Text and Fix name a user's medium.
+	Private bool `json:"private,omitempty"`
+}
+
+const (
+	// MaxProblems is how many problems a process's record holds: every server keeps
+	// every record in memory.
+	MaxProblems = 24
+	// maxProblemText bounds each text of a recorded problem, in bytes.
+	maxProblemText = 400
+)
+
+// SetProblems records what is wrong at this process, until it is set again or the
+// session ends. Problems beyond MaxProblems are left out, and long texts are cut.
+// ErrFenced if the session has ended.
+func (s *Session) SetProblems(ctx context.Context, problems []Problem) error {
+	var list []Problem
+	for _, p := range problems[:min(len(problems), MaxProblems)] {
+		p.Object, p.Text, p.Fix = cutText(p.Object), cutText(p.Text), cutText(p.Fix)
+		list = append(list, p)
+	}
+	return s.record(ctx, func(p *Process) { p.Problems = list })
+}
+
+func cutText(text string) string {
+	if len(text) <= maxProblemText {
+		return text
+	}
+	return strings.ToValidUTF8(text[:maxProblemText], "") + "…"
+}

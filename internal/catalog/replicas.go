@@ -1,0 +1,45 @@
+package catalog
+
+import "context"
+
+// DefaultReplicas is how many replicas a medium gets that asks for nothing, where there
+// are nodes enough. Copysets of this size always exist.
+const DefaultReplicas = 3
+
+// SetCopiesWanted says whether any medium wants n replicas. Creating or changing a medium
+// sets it; only the caller of this ever takes it back. Copysets of a size that is not
+// wanted get more members.
+func (c *Catalog) SetCopiesWanted(ctx context.Context, n int, wanted bool) error {
+	return c.setWanted(ctx, copiesKey(n), wanted)
+}
+
+// SetCodeWanted says whether any medium wants an erasure code, or holds shards of it. Like
+// a number of replicas, only the caller of this ever takes it back.
+func (c *Catalog) SetCodeWanted(ctx context.Context, code Code, wanted bool) error {
+	return c.setWanted(ctx, codeKey(code), wanted)
+}
+
+func (c *Catalog) setWanted(ctx context.Context, key string, wanted bool) error {
+	if !wanted {
+		return c.changeState(ctx, "", Txn{If: []Cmp{{Key: key, Kind: IfExists}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
+	}
+	w := c.mark()
+	return c.changeState(ctx, w, Txn{If: []Cmp{{Key: key}}, Then: []Op{{Key: key, Value: encode(w, nil)}}, Read: []string{key}})
+}
+
+// SizeInUse reports whether copysets of n members are kept at that size, because some
+// policy wants it. Data that needs more replicas has to be moved out of them.
+func (st *State) SizeInUse(n int) bool {
+	return n == DefaultReplicas || st.Copies[n] || st.DataShards(n) > 0
+}
+
+// DataShards returns the largest number of data shards among the codes whose copysets have
+// n members, 0 if there is no such code.
+func (st *State) DataShards(n int) (most int) {
+	for c := range st.Codes {
+		if c.Data+c.Parity == n {
+			most = max(most, c.Data)
+		}
+	}
+	return most
+}

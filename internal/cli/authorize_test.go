@@ -1,0 +1,10 @@
+package cli
+
+import (
+	"context"
+
+	"github.com/atollstore/atoll/internal/api"
+)
+
+// Authorize lets every call through.
+func (*fakeServer) Authorize(context.Context, api.Caller, any) error { return nil }

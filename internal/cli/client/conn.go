@@ -1,0 +1,199 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/pki"
+)
+
+// App is one run of the command line: its streams and the global flags.
+type App struct {
+	In  io.Reader
+	Out io.Writer
+	Err io.Writer
+
+	Server     string
+	TokenFile  string
+	user       string // to act as; empty: root, by the token or the socket
+	asked      string // the user's password, as typed
+	Output     string
+	format     string // rbd's spelling of output
+	exact      bool
+	Quiet      bool
+	noProgress bool
+
+	passwordFile string
+	CAFile       string
+	Timeout      time.Duration
+}
+
+// AddFlags declares the global flags on the root command.
+func (a *App) AddFlags(root *cobra.Command) {
+	f := root.PersistentFlags()
+	f.StringVar(&a.Server, "server", envOr("ATOLL_SERVER", ""), "server address: unix:/path, host:port or URL; default: the local server (env ATOLL_SERVER)")
+	f.StringVar(&a.TokenFile, "token-file", envOr("ATOLL_TOKEN_FILE", ""), "file with the credential for a server on TCP (env ATOLL_TOKEN_FILE, or ATOLL_TOKEN)")
+	f.StringVar(&a.user, "user", envOr("ATOLL_USER", ""), "act as this user instead of root; the password is read from ATOLL_PASSWORD or prompted for (env ATOLL_USER)")
+	f.StringVar(&a.passwordFile, "password-file", envOr("ATOLL_PASSWORD_FILE", ""), "file with the password of --user (env ATOLL_PASSWORD_FILE)")
+	f.StringVar(&a.CAFile, "ca-file", envOr("ATOLL_CA_FILE", ""), "CA certificate (PEM) to verify an https server; not needed with a credential (env ATOLL_CA_FILE)")
+	f.StringVarP(&a.Output, "output", "o", "table", "output format: table, json or jsonl")
+	f.StringVar(&a.format, "format", "", "output format in rbd's spelling: plain or json")
+	_ = f.MarkHidden("format") // fails only for a flag that is not there
+	f.BoolVarP(&a.exact, "exact", "p", false, "print sizes in exact bytes")
+	f.BoolVarP(&a.Quiet, "quiet", "q", false, "suppress progress and hints")
+	f.BoolVar(&a.noProgress, "no-progress", false, "suppress progress")
+	f.DurationVar(&a.Timeout, "timeout", 60*time.Second, "how long to wait for the server")
+	root.PersistentPreRunE = func(*cobra.Command, []string) error {
+		switch a.format {
+		case "":
+		case "plain":
+			a.Output = "table"
+		default:
+			a.Output = a.format
+		}
+		switch a.Output {
+		case "table", "json", "jsonl":
+			return nil
+		}
+		return UsageError{fmt.Errorf("unknown output %q; want table, json or jsonl", a.Output)}
+	}
+}
+
+// envOr returns the environment variable, or def when it is not set.
+func envOr(name, def string) string {
+	if v, ok := os.LookupEnv(name); ok {
+		return v
+	}
+	return def
+}
+
+// Dial connects to the server that the flags name, or to the one running here.
+func (a *App) Dial() (_ *api.Client, err error) {
+	addr := a.Server
+	if addr == "" {
+		addr = "unix:" + api.DefaultSocket()
+		if _, err := os.Stat(api.DefaultSocket()); err != nil {
+			return nil, api.WithHint(fmt.Errorf("no local server is running (%s does not exist): %w", api.DefaultSocket(), atoll.ErrUnreachable),
+				`start one with "atoll server" or "atoll demo", or name one with --server`)
+		}
+		if err := api.CheckPrivate(api.RuntimeDir()); err != nil {
+			return nil, err
+		}
+	}
+	token := os.Getenv("ATOLL_TOKEN")
+	if a.TokenFile != "" && !strings.HasPrefix(addr, "unix:") {
+		b, err := os.ReadFile(a.TokenFile)
+		if err != nil {
+			return nil, fmt.Errorf("read token: %v: %w", err, atoll.ErrInvalid)
+		}
+		token = strings.TrimSpace(string(b))
+	}
+	var conf *tls.Config
+	if hash, ok := caHash(token); ok && strings.HasPrefix(addr, "https://") {
+		conf = pki.PinnedTLS(hash, nil)
+	}
+	if a.CAFile != "" {
+		if conf, err = pki.TrustTLS(a.CAFile); err != nil {
+			return nil, err
+		}
+	}
+	cred := api.Credential{Token: token}
+	if cred.User, cred.Password, err = a.login(); err != nil {
+		return nil, err
+	}
+	return api.NewClient(addr, cred, conf)
+}
+
+// login returns the user to act as and the password, empty for none. On a terminal
+// the password is asked for, once.
+func (a *App) login() (user, password string, err error) {
+	if a.user == "" {
+		return "", "", nil
+	}
+	password, given := os.LookupEnv("ATOLL_PASSWORD")
+	switch {
+	case a.passwordFile != "":
+		text, err := os.ReadFile(a.passwordFile)
+		if err != nil {
+			return "", "", fmt.Errorf("read password: %v: %w", err, atoll.ErrInvalid)
+		}
+		password = strings.TrimRight(string(text), "\r\n")
+	case given:
+	case a.asked != "":
+		password = a.asked
+	default:
+		in, ok := a.In.(*os.File)
+		if !ok || !term.IsTerminal(int(in.Fd())) {
+			return "", "", Usagef("user %s: no password; set ATOLL_PASSWORD or pass --password-file", a.user)
+		}
+		fmt.Fprintf(a.Err, "password of %s: ", a.user)
+		b, err := term.ReadPassword(int(in.Fd()))
+		fmt.Fprintln(a.Err)
+		if err != nil {
+			return "", "", fmt.Errorf("read password: %w", err)
+		}
+		password, a.asked = string(b), string(b)
+	}
+	return a.user, password, nil
+}
+
+// caHash takes the hash of the cluster's authority out of a credential,
+// "atoll1:HASH:SECRET".
+func caHash(credential string) (string, bool) {
+	parts := strings.Split(credential, ":")
+	if len(parts) != 3 || parts[0] != "atoll1" {
+		return "", false
+	}
+	return parts[1], true
+}
+
+// Call runs fn with a client and the global deadline.
+func (a *App) Call(cmd *cobra.Command, fn func(ctx context.Context, c *api.Client) error) error {
+	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+		ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+		defer cancel()
+		return fn(ctx, c)
+	})
+}
+
+// Work runs fn with a client and no deadline, for what takes its time.
+func (a *App) Work(ctx context.Context, fn func(ctx context.Context, c *api.Client) error) error {
+	c, err := a.Dial()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	err = fn(ctx, c)
+	switch {
+	case api.Hint(err) != "":
+	case errors.Is(err, atoll.ErrUnreachable):
+		err = api.WithHint(err, `is the server running? Try "atoll doctor"`)
+	case errors.Is(err, atoll.ErrDenied) && c.Anonymous():
+		err = api.WithHint(err, `authenticate with --user, or with --token-file and root's token (the file "credential" in the server's data directory)`)
+	}
+	return err
+}
+
+// Hint prints a remark on standard error.
+func (a *App) Hint(format string, args ...any) {
+	if !a.Quiet {
+		fmt.Fprintf(a.Err, format+"\n", args...)
+	}
+}
+
+// IsTerminal reports whether w is a terminal.
+func IsTerminal(w io.Writer) bool {
+	f, ok := w.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}

@@ -1,0 +1,123 @@
+package cli
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"os/signal"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+const freezeUsage = "freeze the volumes' file systems on this machine meanwhile (needs root)"
+
+// FIFREEZE and FITHAW of linux/fs.h.
+const (
+	ioctlFreeze = 0xc0045877
+	ioctlThaw   = 0xc0045878
+)
+
+// whileFrozen runs fn with the file systems of volumes frozen. A process of its own freezes
+// them and thaws them when its input ends, so they thaw even if this one is killed.
+func (a *App) whileFrozen(volumes []string, fn func() error) error {
+	args := []string{"volume", "hold-frozen", "-o", "json", "--timeout", (2 * a.Timeout).String()}
+	for _, volume := range volumes {
+		_, list, err := mountsOf(volume)
+		if err != nil {
+			return api.WithHint(err, "--freeze needs root, on the machine that has the volumes mounted")
+		}
+		for _, m := range list {
+			if !slices.Contains(args, m.dir) {
+				args = append(args, m.dir)
+			}
+		}
+	}
+	self, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("find this program: %w", err)
+	}
+	var said bytes.Buffer
+	holder := exec.Command(self, args...)
+	holder.Args[0], holder.Stderr, holder.SysProcAttr = "atoll", &said, &syscall.SysProcAttr{Setsid: true}
+	in, inErr := holder.StdinPipe()
+	out, outErr := holder.StdoutPipe()
+	if err := errors.Join(inErr, outErr); err != nil {
+		return err
+	}
+	if err := holder.Start(); err != nil {
+		return fmt.Errorf("start the helper: %w", err)
+	}
+	if _, failed := bufio.NewReader(out).ReadString('\n'); failed == nil {
+		err = fn()
+	}
+	_ = in.Close() // the helper's exit tells
+	if ended := holder.Wait(); ended != nil {
+		err = errors.Join(err, helperError(said.String(), ended))
+	}
+	return err
+}
+
+// volumeHoldFrozen is the helper of whileFrozen.
+func (a *App) volumeHoldFrozen() *cobra.Command {
+	return &cobra.Command{
+		Use:    "hold-frozen DIR...",
+		Short:  "Freeze file systems until standard input ends, for at most --timeout",
+		Hidden: true,
+		Args:   someArgs("a mount point"),
+		RunE: func(cmd *cobra.Command, dirs []string) (err error) {
+			signal.Ignore(syscall.SIGPIPE, syscall.SIGHUP)
+			for _, dir := range dirs {
+				thaw, failed := freeze(dir)
+				if failed != nil {
+					return failed
+				}
+				defer func() { err = errors.Join(err, thaw()) }()
+			}
+			fmt.Fprintln(a.Out, "frozen")
+			released := make(chan struct{})
+			go func() {
+				_, _ = io.Copy(io.Discard, a.In) // an error is its end too
+				close(released)
+			}()
+			select {
+			case <-released:
+				return nil
+			case <-time.After(a.Timeout):
+			case <-cmd.Context().Done():
+			}
+			return fmt.Errorf("the file systems were thawed early, so the version may not be consistent: %w", atoll.ErrTimeout)
+		},
+	}
+}
+
+func freeze(dir string) (thaw func() error, err error) {
+	f, err := os.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := unix.IoctlSetInt(int(f.Fd()), ioctlFreeze, 0); err != nil {
+		kind := atoll.ErrIO
+		if errors.Is(err, unix.EBUSY) { // it is frozen already
+			kind = atoll.ErrBusy
+		}
+		return nil, errors.Join(fmt.Errorf("freeze %s: %v: %w", dir, err, kind), f.Close())
+	}
+	return func() error {
+		defer f.Close()
+		if err := unix.IoctlSetInt(int(f.Fd()), ioctlThaw, 0); err != nil {
+			return fmt.Errorf("thaw %s: %v: %w", dir, err, atoll.ErrIO)
+		}
+		return nil
+	}, nil
+}

@@ -1,0 +1,70 @@
+package controller
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// namedDefects is how many media are named for each kind of defect; the rest is counted.
+const namedDefects = 5
+
+// defects adds a problem for what was found wrong with media.
+func (h *judge) defects() {
+	keys := slices.SortedFunc(maps.Keys(h.st.Defects), func(a, b catalog.DefectKey) int {
+		return cmp.Or(cmp.Compare(a.Code, b.Code), cmp.Compare(a.Medium, b.Medium))
+	})
+	for len(keys) > 0 {
+		code := keys[0].Code
+		n := slices.IndexFunc(keys, func(k catalog.DefectKey) bool { return k.Code != code })
+		if n < 0 {
+			n = len(keys)
+		}
+		var last catalog.Problem
+		for _, k := range keys[:min(n, namedDefects)] {
+			last = defectProblem(code, h.st.Defects[k])
+			h.problems = append(h.problems, last)
+		}
+		if more := n - namedDefects; more > 0 {
+			h.add(last.Severity, string(code), `"atoll check" goes through all media`, "%d more %s the problem %s", more, plural(more, "medium has", "media have"), code)
+		}
+		keys = keys[n:]
+	}
+}
+
+// defectProblem puts a defect into words.
+func defectProblem(code catalog.DefectCode, d catalog.Defect) catalog.Problem {
+	p := catalog.Problem{Code: string(code), Severity: degraded, Object: d.Name, Private: true}
+	name, verify := fmt.Sprintf("%q", d.Name), fmt.Sprintf(`"atoll verify %s"`, d.Name)
+	if d.Removed {
+		p.Object, name, verify = d.Name+" (removed)", "the removed medium "+name, `"atoll verify"`
+	}
+	switch code {
+	case catalog.DefectDamaged:
+		p.Severity, p.Text = critical, name+" has damage that no replica could repair"
+		p.Fix = "bring all nodes up and run " + verify + "; if it stays, restore the data from a backup and remove the medium"
+	case catalog.DefectInconsistent:
+		p.Text, p.Fix = name+" failed a check", verify+" repairs what it can"
+	case catalog.DefectRepaired:
+		p.Severity, p.Text = note, fmt.Sprintf("%s was repaired on %s", name, d.Since.Format(time.DateOnly))
+		p.Fix = `check the disks ("atoll node ls", the kernel's log); ` + verify + " with no findings clears this note"
+	case catalog.DefectInDoubt:
+		p.Severity, p.Text = critical, name+" cannot be opened: too few replicas can confirm its last writes"
+		p.Fix = `start the servers of the missing nodes ("atoll node ls")`
+		if d.Forcible && !d.Removed {
+			p.Fix += fmt.Sprintf(`; if none can come back: "atoll volume recover %s"`, d.Name)
+		}
+	case catalog.DefectIncomplete:
+		p.Text, p.Fix = name+" has data with fewer replicas than wanted", fixWait
+	default: // recorded by a newer server
+		p.Text, p.Fix = fmt.Sprintf("%s has the problem %s", name, code), verify
+	}
+	if d.Detail != "" {
+		p.Text += ": " + d.Detail
+	}
+	return p
+}

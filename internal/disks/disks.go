@@ -1,0 +1,641 @@
+package disks
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"sort"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/heal"
+	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/node"
+	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/stream"
+	"github.com/atollstore/atoll/internal/wire"
+)
+
+// Disk is one storage node of this process.
+type Disk struct {
+	Path   string
+	dir    *host.Dir
+	stamp  diskStamp // of path when the node started
+	fs     host.FS
+	fault  *host.Fault // only with Options.Faults
+	shared bool        // one sync flushes the whole disk
+	device uint64      // of the file system it is on
+	id     node.Identity
+	Record catalog.Node
+
+	// Guarded by Set.mu.
+	Node *node.Node // nil while it is "dead" in a demo
+	Fate string     // what a demo did to it: killed, paused, slow…
+}
+
+// Set holds the storage nodes of this process.
+type Set struct {
+	opts    Options
+	cat     *catalog.Catalog
+	nodes   *stream.Nodes
+	home    *member.Home
+	added   []string // while a server ran, before this start
+	session func() *catalog.Session
+	log     *slog.Logger
+	reads   *host.Reads // of all disks
+
+	changing    sync.Mutex // held while a disk is opened or dropped; guards the next two fields
+	History     *diskHistory
+	withdrawals []atoll.NodeID // dropped here, and not yet down in the catalog
+
+	watcher   sync.WaitGroup
+	stopWatch context.CancelFunc
+
+	mu struct {
+		sync.RWMutex
+		missing    map[string]Missing // by path
+		disks      map[atoll.NodeID]*Disk
+		committers map[uint64]*node.Committer // by file system
+		paces      map[atoll.NodeID]nodePace
+		healer     *heal.Healer // nil before it is started
+	}
+}
+
+// Options are what a Set needs.
+type Options struct {
+	Catalog *catalog.Catalog
+	Nodes   *stream.Nodes // is told which nodes are in this process
+	Home    *member.Home
+	Session func() *catalog.Session // returns the server's present one
+	Cluster atoll.UUID
+	Addr    string // where other servers reach the nodes
+	Rack    string
+
+	Paths      []string // all directories to serve
+	Configured []string // of these, those that the settings name
+	DiskLimit  int64    // bytes that a node may use; 0: the disk
+	Spare      int      // prewritten segment files on each disk
+	Memory     *budget.Pool
+	Faults     bool // allow inject
+
+	Background *qos.Background
+	Log        *slog.Logger
+	Metrics    *node.Metrics
+}
+
+// New returns a set in which no disk is open.
+func New(o Options) *Set {
+	d := &Set{opts: o, cat: o.Catalog, nodes: o.Nodes, home: o.Home, added: o.Home.AddedDisks(), session: o.Session, log: o.Log, stopWatch: func() {}}
+	d.mu.missing = map[string]Missing{}
+	d.mu.disks = map[atoll.NodeID]*Disk{}
+	d.mu.committers = map[uint64]*node.Committer{}
+	d.mu.paces = map[atoll.NodeID]nodePace{}
+	return d
+}
+
+// OpenAll opens every disk that has a node, formats those that are new, and watches
+// all of them until close. A directory that lacks its node is waited for.
+func (d *Set) OpenAll(ctx context.Context) (err error) {
+	paths := d.opts.Paths
+	seen := map[string]bool{}
+	for _, p := range paths {
+		if seen[p] {
+			return fmt.Errorf("disk %s is named twice: %w", p, atoll.ErrInvalid)
+		}
+		seen[p] = true
+	}
+	d.reads = host.NewReads()
+	if d.History, err = loadDiskHistory(d.home.Path(DiskHistoryFile)); err != nil {
+		return err
+	}
+	var blank []string
+	for _, p := range paths {
+		if isBlank(p) {
+			blank = append(blank, p)
+			continue
+		}
+		_, err := d.open(ctx, p, false)
+		if errors.Is(err, atoll.ErrIdentity) && d.onlyAdded(p) {
+			d.log.Warn("added disk dropped: it belongs to another cluster, or its node was removed", "path", p, "err", err)
+			err = d.forgetAdded(p)
+		}
+		if err != nil {
+			return fmt.Errorf("disk %s: %w", p, err)
+		}
+	}
+	if err := d.openBlank(ctx, blank); err != nil {
+		return err
+	}
+	watching, stop := context.WithCancel(context.Background())
+	d.stopWatch = stop
+	d.watcher.Go(func() { d.watch(watching) })
+	return nil
+}
+
+// onlyAdded reports whether a disk was added to a running server and is not in the
+// configuration.
+func (d *Set) onlyAdded(path string) bool {
+	return slices.Contains(d.added, path) && !slices.Contains(d.opts.Configured, path)
+}
+
+// forgetAdded takes an added disk out of those of the next start.
+func (d *Set) forgetAdded(path string) error {
+	return d.home.ChangeDisks(func(paths []string) []string {
+		return slices.DeleteFunc(paths, func(q string) bool { return q == path })
+	})
+}
+
+// open checks a disk, registers it and starts its node. A directory without a node
+// is formatted if format is set, else that is ErrNotExist.
+func (d *Set) open(ctx context.Context, path string, format bool) (_ *Disk, err error) {
+	d.changing.Lock()
+	defer d.changing.Unlock()
+	for _, k := range d.List() {
+		if k.Path == path {
+			return nil, fmt.Errorf("it is node %d already: %w", k.Record.ID, atoll.ErrExist)
+		}
+	}
+	if format {
+		if err := os.MkdirAll(path, 0o700); err != nil {
+			return nil, fmt.Errorf("%v: %w", err, atoll.ErrInvalid)
+		}
+	}
+	dir, err := host.OpenDirWith(path, host.DirOptions{Reads: d.reads})
+	if err != nil {
+		return nil, err
+	}
+	k := &Disk{Path: path, dir: dir, fs: dir, shared: dir.WholeFlush(), device: deviceOf(path)}
+	if d.opts.Faults {
+		k.fault = host.NewFault(dir)
+		k.fs = k.fault
+	}
+	if err := d.serve(ctx, k, format); err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	d.mu.Lock()
+	d.mu.disks[k.Record.ID] = k
+	delete(d.mu.missing, path)
+	d.mu.Unlock()
+	for range firstReportTries {
+		if err = d.reportOne(ctx, k); !errors.Is(err, atoll.ErrTimeout) || ctx.Err() != nil {
+			break
+		}
+	}
+	return k, err
+}
+
+// firstReportTries is how often a node's first report may time out. Unlike later ones,
+// its failure fails the server's start.
+const firstReportTries = 5
+
+// serve starts the node of an opened directory. After an error nothing of it runs.
+func (d *Set) serve(ctx context.Context, k *Disk, format bool) (err error) {
+	k.id, err = node.ReadIdentity(k.fs)
+	if errors.Is(err, atoll.ErrNotExist) && format {
+		id := node.Identity{Cluster: d.opts.Cluster}
+		if err = node.Format(k.fs, id); err == nil {
+			k.id, err = node.ReadIdentity(k.fs)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if k.id.Cluster != d.opts.Cluster {
+		return api.WithHint(fmt.Errorf("it belongs to cluster %v, this is cluster %v: %w", k.id.Cluster, d.opts.Cluster, atoll.ErrIdentity),
+			"pass the right disk, and check that the data directory is the right one and is mounted")
+	}
+	for _, other := range d.List() {
+		if other.id.Disk == k.id.Disk {
+			return fmt.Errorf("it is node %d, which is served from %s: %w", other.Record.ID, other.Path, atoll.ErrBusy)
+		}
+	}
+	if err := d.registerOne(ctx, k); err != nil {
+		return err
+	}
+	if err := d.History.record(k.Path, k.Record.ID); err != nil {
+		// A full disk must not keep the server from starting; the catalog knows the node, too.
+		d.log.Warn("disk not recorded in the data directory", "path", k.Path, "err", err)
+	}
+	if err = d.start(k); err == nil {
+		if k.stamp, err = stampOf(k.Path); err != nil {
+			d.nodes.RemoveLocal(k.Record.ID)
+			k.Node.Abort()
+		}
+	}
+	if err != nil {
+		return errors.Join(err, d.cat.WithdrawNode(ctx, d.session(), k.Record.ID))
+	}
+	return nil
+}
+
+// registerOne tells the catalog where the disk is served.
+func (d *Set) registerOne(ctx context.Context, k *Disk) (err error) {
+	sess := d.session()
+	k.Record, err = d.cat.RegisterNode(ctx, sess, catalog.Node{
+		ID: k.id.Node, Disk: k.id.Disk, Incarnation: k.id.Incarnation, Addr: d.opts.Addr,
+		Member: d.home.ID(), Host: sess.Process().Host, Rack: d.opts.Rack, State: catalog.NodeActive,
+	})
+	return err
+}
+
+// start opens the node of a registered disk and offers it to this process.
+func (d *Set) start(k *Disk) error {
+	n, err := node.Open(node.Options{
+		FS: k.fs, Cluster: d.opts.Cluster, Node: k.Record.ID, Limit: d.opts.DiskLimit, Spare: d.opts.Spare,
+		NoPrewrite: d.opts.Spare == 0, SharedFlush: k.shared, Committer: d.committer(k), Background: d.opts.Background,
+		Indexes: d.opts.Memory.Share(budget.SegmentIndexes), Log: d.log, Metrics: d.opts.Metrics,
+	})
+	if err != nil {
+		return err
+	}
+	d.mu.Lock()
+	k.Node, k.Fate = n, ""
+	d.mu.Unlock()
+	d.nodes.AddLocal(k.Record.ID, n)
+	return nil
+}
+
+// committer returns what the disks on one file system share. A demo, which makes
+// single disks slow, has one for each.
+func (d *Set) committer(k *Disk) *node.Committer {
+	if !k.shared || k.device == 0 || k.fault != nil {
+		return nil
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.mu.committers[k.device] == nil {
+		d.mu.committers[k.device] = new(node.Committer)
+	}
+	return d.mu.committers[k.device]
+}
+
+// Register announces all disks again under a new session.
+func (d *Set) Register(ctx context.Context) error {
+	d.changing.Lock() // lest a node that is being dropped comes up again
+	defer d.changing.Unlock()
+	for _, k := range d.List() {
+		if k.Node == nil {
+			continue
+		}
+		if err := d.registerOne(ctx, k); err != nil {
+			if errors.Is(err, atoll.ErrIdentity) && d.cat.State().Nodes[k.Record.ID].State == catalog.NodeRemoved {
+				d.log.Warn("disk no longer served: its node was removed; remove it from the configuration", "node", k.Record.ID, "path", k.Path)
+				continue
+			}
+			return err
+		}
+		if err := d.reportOne(ctx, k); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// List returns copies of the disks in order of their ids.
+func (d *Set) List() []*Disk {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	out := make([]*Disk, 0, len(d.mu.disks))
+	for _, k := range d.mu.disks {
+		c := *k
+		out = append(out, &c)
+	}
+	sort.Slice(out, func(i, j int) bool { return out[i].Record.ID < out[j].Record.ID })
+	return out
+}
+
+// Lookup finds a node for the wire server.
+func (d *Set) Lookup(id atoll.NodeID) (wire.Node, atoll.UUID, bool) {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	k := d.mu.disks[id]
+	if k == nil || k.Node == nil {
+		return nil, atoll.UUID{}, false
+	}
+	return k.Node, k.id.Incarnation, true
+}
+
+// ReportTimeout is how long a node may take to say how it is. One that takes
+// longer is reported as silent.
+const ReportTimeout = 2 * time.Second
+
+// Report sends each node's report every second. A node that hangs does not hold
+// up those of others.
+func (d *Set) Report(ctx context.Context) {
+	t := time.NewTicker(time.Second)
+	defer t.Stop()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	var mu sync.Mutex
+	busy := map[atoll.NodeID]bool{}
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+		}
+		for _, k := range d.List() {
+			id := k.Record.ID
+			mu.Lock()
+			skip := busy[id] || k.Node == nil
+			busy[id] = busy[id] || !skip
+			mu.Unlock()
+			if skip {
+				continue
+			}
+			wg.Go(func() {
+				if err := d.reportOne(ctx, k); err != nil && ctx.Err() == nil {
+					d.log.Debug("report not taken", "node", id, "err", err)
+				}
+				mu.Lock()
+				busy[id] = false
+				mu.Unlock()
+			})
+		}
+	}
+}
+
+func (d *Set) reportOne(ctx context.Context, k *Disk) error {
+	asked, cancel := context.WithTimeout(ctx, ReportTimeout)
+	st, err := k.Node.Stat(asked)
+	cancel()
+	if err != nil && ctx.Err() == nil && asked.Err() != nil {
+		return d.reportSilent(ctx, k)
+	}
+	if err != nil {
+		return err
+	}
+	ctx, cancel = context.WithTimeout(ctx, ReportTimeout)
+	defer cancel()
+	n := d.sharers(k.device)
+	r := catalog.NodeReport{
+		Total: st.Total / n, Free: st.Free / n, Segments: st.Segments, Open: st.Open, ReadOnly: st.ReadOnly, Full: st.Full,
+		Errors: st.Errors, P99: st.AppendP99, At: time.Now().UTC(),
+	}
+	r.Latency, r.Load = d.pace(k, r.At)
+	if h := d.healer(); h != nil {
+		h.Report(k.Record.ID, &r)
+	}
+	return d.cat.ReportNode(ctx, d.session(), k.Record.ID, r)
+}
+
+// nodePace is how quick a node was and how much it had to do.
+type nodePace struct {
+	node    *node.Node
+	at      time.Time // of the last look
+	work    node.Work // then
+	latency float64   // seconds, recent ones weigh most
+	load    float64
+}
+
+// pace returns how long a node took for small requests in the last seconds, and how
+// many requests were under way.
+func (d *Set) pace(k *Disk, now time.Time) (latency time.Duration, load float64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	p, w := d.mu.paces[k.Record.ID], k.Node.Work()
+	if p.node != k.Node {
+		p = nodePace{node: k.Node, at: now, work: w}
+	}
+	if passed := now.Sub(p.at).Seconds(); passed > 0 {
+		const share = 0.25 // of the last report in the mean
+		p.load += share * ((w.All-p.work.All).Seconds()/passed - p.load)
+		switch n := w.Small - p.work.Small; {
+		case n > 0 && p.latency == 0:
+			p.latency = (w.SmallAll - p.work.SmallAll).Seconds() / float64(n)
+		case n > 0:
+			p.latency += share * ((w.SmallAll-p.work.SmallAll).Seconds()/float64(n) - p.latency)
+		case p.load < 1e-4:
+			p.latency = 0 // nobody has asked for long
+		}
+		p.at, p.work = now, w
+	}
+	d.mu.paces[k.Record.ID] = p
+	return time.Duration(p.latency * float64(time.Second)), p.load
+}
+
+// reportSilent tells that a node of this process does not answer.
+func (d *Set) reportSilent(ctx context.Context, k *Disk) error {
+	ctx, cancel := context.WithTimeout(ctx, ReportTimeout)
+	defer cancel()
+	last := d.cat.State().Nodes[k.Record.ID].Report
+	if !last.Silent {
+		d.log.Warn("node does not answer", "node", k.Record.ID, "path", k.Path)
+	}
+	last.Silent, last.At = true, time.Now().UTC()
+	return d.cat.ReportNode(ctx, d.session(), k.Record.ID, last)
+}
+
+// sharers counts the nodes that use a file system up together: without a limit
+// of its own each may use its share.
+func (d *Set) sharers(device uint64) int64 {
+	if d.opts.DiskLimit > 0 {
+		return 1
+	}
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	n := int64(0)
+	for _, k := range d.mu.disks {
+		if k.device == device {
+			n++
+		}
+	}
+	return max(1, n)
+}
+
+// deviceOf tells which file system a path is on.
+func deviceOf(path string) uint64 {
+	if st, err := os.Stat(path); err == nil {
+		if sys, ok := st.Sys().(*syscall.Stat_t); ok {
+			return sys.Dev
+		}
+	}
+	return 0
+}
+
+// Close stops every node cleanly.
+func (d *Set) Close() error {
+	d.stopWatch()
+	d.watcher.Wait()
+	var errs []error
+	for _, k := range d.List() {
+		d.nodes.RemoveLocal(k.Record.ID)
+		if k.Node != nil {
+			k.Node.Resume()
+			errs = append(errs, k.Node.Close())
+		}
+	}
+	d.reads.Close()
+	return errors.Join(errs...)
+}
+
+// Inject is what "atoll demo kill 3" and its like do.
+func (d *Set) Inject(ctx context.Context, id atoll.NodeID, fault string, delay time.Duration) (string, error) {
+	d.mu.RLock()
+	k := d.mu.disks[id]
+	d.mu.RUnlock()
+	if k == nil {
+		return "", api.WithHint(fmt.Errorf("node %d: %w", id, atoll.ErrNotExist), `"atoll node ls" lists the nodes`)
+	}
+	d.mu.RLock()
+	dead, fate := k.Node == nil, k.Fate
+	d.mu.RUnlock()
+	if dead && fault != "revive" {
+		return "", api.WithHint(fmt.Errorf("node %d is down already: %w", id, atoll.ErrConflict), fmt.Sprintf("atoll demo revive %d", id))
+	}
+	switch fault {
+	case "kill":
+		return d.kill(ctx, k)
+	case "pause":
+		k.Node.Pause()
+		d.setFate(k, "paused")
+		return fmt.Sprintf("node %d is hung", id), nil
+	case "slow":
+		if delay <= 0 || delay > time.Minute {
+			return "", fmt.Errorf("delay %s: want more than 0 and at most 1m: %w", delay, atoll.ErrInvalid)
+		}
+		k.fault.Inject(host.Rule{Ops: host.OpWrite | host.OpSync | host.OpRead, Delay: delay})
+		d.setFate(k, "slow")
+		return fmt.Sprintf("node %d takes %s longer for every disk operation", id, delay), nil
+	case "corrupt":
+		return d.corrupt(k)
+	case "fill":
+		k.fault.Inject(host.Rule{Ops: host.OpWrite | host.OpCreate, Err: atoll.ErrNoSpace})
+		d.setFate(k, "full")
+		return fmt.Sprintf("the disk of node %d is full", id), nil
+	case "fail":
+		k.fault.Inject(host.Rule{Ops: host.OpWrite | host.OpSync | host.OpRead, Err: atoll.ErrIO})
+		d.setFate(k, "failing")
+		return fmt.Sprintf("every disk operation of node %d fails", id), nil
+	case "revive":
+		return d.revive(ctx, k, fate)
+	}
+	return "", fmt.Errorf("fault %q: want kill, pause, slow, fail, corrupt, fill or revive: %w", fault, atoll.ErrInvalid)
+}
+
+func (d *Set) setFate(k *Disk, fate string) {
+	d.mu.Lock()
+	k.Fate = fate
+	d.mu.Unlock()
+}
+
+// kill ends a node as a crash of its process would.
+func (d *Set) kill(ctx context.Context, k *Disk) (string, error) {
+	d.mu.Lock()
+	n := k.Node
+	k.Node, k.Fate = nil, "killed"
+	d.mu.Unlock()
+	n.Abort()
+	d.nodes.RemoveLocal(k.Record.ID)
+	if err := d.cat.WithdrawNode(ctx, d.session(), k.Record.ID); err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("node %d is dead", k.Record.ID), nil
+}
+
+// revive undoes what was done to a node.
+func (d *Set) revive(ctx context.Context, k *Disk, fate string) (string, error) {
+	k.fault.Heal()
+	d.mu.RLock()
+	n := k.Node
+	d.mu.RUnlock()
+	if n != nil {
+		n.Resume()
+		st, err := n.Stat(ctx)
+		if err == nil && !st.ReadOnly && !st.Full && fate != "failing" {
+			d.setFate(k, "")
+			if fate == "" {
+				return fmt.Sprintf("node %d had no fault", k.Record.ID), nil
+			}
+			return fmt.Sprintf("node %d is healthy again", k.Record.ID), nil
+		}
+		// Errors stick to a node; a fresh start looks at the disk again.
+		if _, err := d.kill(ctx, k); err != nil {
+			return "", err
+		}
+	}
+	if err := d.registerOne(ctx, k); err != nil {
+		return "", err
+	}
+	if err := d.start(k); err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("node %d is back", k.Record.ID), d.reportOne(ctx, k)
+}
+
+// corrupt flips a bit in each of many blocks of a node's segments, on its disk.
+func (d *Set) corrupt(k *Disk) (string, error) {
+	entries, err := k.fs.List("segments")
+	if err != nil {
+		return "", err
+	}
+	hits := 0
+	for _, e := range entries {
+		if e.Dir || e.Size < 64*atoll.BlockSize {
+			continue
+		}
+		f, err := k.fs.Open("segments/" + e.Name)
+		if errors.Is(err, atoll.ErrNotExist) {
+			continue // deleted meanwhile
+		}
+		if err != nil {
+			return "", err
+		}
+		for b := int64(3); b < min(e.Size/atoll.BlockSize, 4096) && hits < 1000; b += 97 {
+			if err = flip(f, b*atoll.BlockSize); errors.Is(err, io.EOF) {
+				err = nil // it gave back what it did not need
+				break
+			}
+			if err != nil {
+				break
+			}
+			hits++
+		}
+		if err = errors.Join(err, f.Close()); err != nil {
+			return "", err
+		}
+	}
+	return fmt.Sprintf("flipped a bit in %d blocks of node %d; reads detect it, use another replica and repair this one", hits, k.Record.ID), nil
+}
+
+// flip changes one bit at off.
+func flip(f host.File, off int64) error {
+	b := host.Alloc(atoll.BlockSize)
+	defer b.Release()
+	if _, err := f.ReadAt(b.Bytes(), off); err != nil {
+		return err
+	}
+	var r [2]byte
+	rand.Read(r[:])
+	b.Bytes()[int(r[0])<<4|int(r[1])&15] ^= 1 << (r[1] & 7)
+	_, err := f.WriteAt(b.Bytes(), off)
+	return err
+}
+
+// AddDemo starts one more node in a directory beside the others.
+func (d *Set) AddDemo(ctx context.Context) (atoll.NodeID, string, error) {
+	for i := 1; i <= 64; i++ {
+		path := filepath.Join(d.home.Path("disks"), fmt.Sprint(i))
+		if _, err := os.Stat(path); err == nil {
+			continue
+		}
+		k, err := d.open(ctx, path, true)
+		if err != nil {
+			return 0, "", err
+		}
+		return k.Record.ID, path, nil
+	}
+	return 0, "", fmt.Errorf("a demo has at most 64 nodes: %w", atoll.ErrTooLarge)
+}

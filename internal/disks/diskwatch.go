@@ -1,0 +1,232 @@
+package disks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/node"
+)
+
+// An unmounted disk looks like a new one: a missing or empty directory. Formatting it
+// would put acknowledged writes where the real disk hides them when it is mounted. So a
+// server formats a directory by itself only if it never held a node and none of the
+// server's nodes is unaccounted for. Any other waits for its disk, or for "atoll node add".
+
+const (
+	diskWatchEvery = time.Second
+	// diskRetry is the pause after a directory that has a node could not be opened.
+	diskRetry = 5 * time.Second
+)
+
+// Missing is a directory of this server from which no node is served.
+type Missing struct {
+	node  atoll.NodeID // that it held; 0 if not known
+	err   error        // why the node that is there does not open; nil if there is none
+	retry time.Time    // of the next try to open it
+}
+
+// diskStamp identifies the files that make a directory a node.
+type diskStamp struct{ identity, segments os.FileInfo }
+
+func stampOf(path string) (s diskStamp, err error) {
+	if s.identity, err = os.Stat(filepath.Join(path, node.IdentityFile)); err == nil {
+		s.segments, err = os.Stat(filepath.Join(path, node.SegmentsDir))
+	}
+	return s, err
+}
+
+// check returns an error unless path still leads to the same files.
+func (s diskStamp) check(path string) error {
+	now, err := stampOf(path)
+	if err == nil && !(os.SameFile(s.identity, now.identity) && os.SameFile(s.segments, now.segments)) {
+		err = errors.New("it was replaced by another directory")
+	}
+	return err
+}
+
+// isBlank reports whether a directory is missing or has no node's identity.
+func isBlank(path string) bool {
+	_, err := os.Stat(filepath.Join(path, node.IdentityFile))
+	return errors.Is(err, os.ErrNotExist)
+}
+
+// openBlank formats the blank directories that are certainly new, and has the others
+// waited for. All disks that have a node are open.
+func (d *Set) openBlank(ctx context.Context, paths []string) error {
+	st := d.cat.State()
+	for _, path := range paths {
+		held, seen := d.History.Nodes[path]
+		var err error
+		switch {
+		case held != 0 && st.Nodes[held].State == catalog.NodeRemoved && d.onlyAdded(path):
+			err = d.forgetAdded(path)
+		case seen || d.onlyAdded(path) || d.unaccounted(st, path):
+			d.log.Error(`disk is missing or empty and was not formatted; mount it, or run "atoll node add" if it is new`, "path", path, "node", held)
+			d.setMissing(path, Missing{node: held})
+			err = d.History.record(path, held) // it stays missing when the lost node is removed
+		default:
+			if _, err = d.open(ctx, path, true); err == nil {
+				d.log.Info("new disk formatted", "path", path)
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("disk %s: %w", path, err)
+		}
+	}
+	return nil
+}
+
+// unaccounted reports whether a node that was last served here is nowhere to be seen, so
+// that path may be where it belongs. This covers data directories without a history, and
+// paths that were mistyped or left out.
+func (d *Set) unaccounted(st *catalog.State, path string) bool {
+	open := d.Local()
+	for id, n := range st.Nodes {
+		if n.State == catalog.NodeRemoved || open[id] != nil {
+			continue
+		}
+		// A restored server has a new identity, but its disks may be the old ones.
+		inherited := st.Restored != nil && !n.Up && n.Host == d.session().Process().Host && slices.Contains(d.opts.Configured, path)
+		if n.Member == d.home.ID() || inherited {
+			return true
+		}
+	}
+	return false
+}
+
+func (d *Set) setMissing(path string, m Missing) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.missing[path] = m
+}
+
+// Missing returns the directories from which no node is served, by path.
+func (d *Set) Missing() map[string]Missing {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return maps.Clone(d.mu.missing)
+}
+
+// spelling returns the name under which this server knows a directory, and whether it is
+// among the disks that it started with. path has no symbolic links.
+func (d *Set) spelling(path string) (string, bool) {
+	for _, known := range d.opts.Paths {
+		if real, err := filepath.EvalSymlinks(known); err == nil && real == path {
+			return known, !d.onlyAdded(known)
+		}
+	}
+	return path, false
+}
+
+// watch stops the nodes whose directories vanish, and starts those that appear.
+func (d *Set) watch(ctx context.Context) {
+	tick := time.NewTicker(diskWatchEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		for _, k := range d.List() {
+			if err := k.stamp.check(k.Path); err != nil {
+				d.drop(k, err)
+			}
+		}
+		d.withdraw(ctx)
+		for path, m := range d.Missing() {
+			d.await(ctx, path, m)
+		}
+	}
+}
+
+// drop stops the node of a directory that is gone. Its open files would go on taking
+// writes that no restart finds.
+func (d *Set) drop(k *Disk, cause error) {
+	d.changing.Lock()
+	d.log.Error("disk vanished and its node was stopped; mount it again, or replace it", "node", k.Record.ID, "path", k.Path, "err", cause)
+	d.mu.Lock()
+	delete(d.mu.disks, k.Record.ID)
+	d.mu.missing[k.Path] = Missing{node: k.Record.ID}
+	d.mu.Unlock()
+	d.nodes.RemoveLocal(k.Record.ID)
+	d.withdrawals = append(d.withdrawals, k.Record.ID)
+	d.changing.Unlock() // Abort waits for calls that may hang on the disk
+	if k.Node != nil {
+		k.Node.Abort()
+	}
+	_ = k.dir.Close() // only so that the file system can be unmounted
+}
+
+// withdraw tells the catalog of the nodes that were dropped. What fails is tried again
+// at the next call.
+func (d *Set) withdraw(ctx context.Context) {
+	d.changing.Lock()
+	defer d.changing.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, ReportTimeout)
+	defer cancel()
+	open := d.Local()
+	d.withdrawals = slices.DeleteFunc(d.withdrawals, func(id atoll.NodeID) bool {
+		return open[id] != nil || d.cat.WithdrawNode(ctx, d.session(), id) == nil
+	})
+}
+
+// await opens a missing disk if it is back.
+func (d *Set) await(ctx context.Context, path string, m Missing) {
+	switch {
+	case isBlank(path):
+		m.err = nil
+	case time.Now().Before(m.retry):
+		return
+	default:
+		k, err := d.open(ctx, path, false)
+		if k != nil {
+			d.log.Info("disk is back", "node", k.Record.ID, "path", path)
+			return
+		}
+		m.err, m.retry = err, time.Now().Add(diskRetry)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if _, still := d.mu.missing[path]; still {
+		d.mu.missing[path] = m
+	}
+}
+
+// Problems lists the directories of this server from which no node is served.
+func (d *Set) Problems(st *catalog.State, host string) (out []catalog.Problem) {
+	missing := d.Missing()
+	for _, path := range slices.Sorted(maps.Keys(missing)) {
+		m := missing[path]
+		p := catalog.Problem{
+			Code: "disk-missing", Severity: catalog.SeverityDegraded, Object: host + ":" + path,
+			Text: fmt.Sprintf("disk %s on %s is missing or empty while a node of that server is lost", path, host),
+			Fix:  fmt.Sprintf(`mount it; if it is a new disk, on %s: "atoll node add %s"`, host, path),
+		}
+		n, known := st.Nodes[m.node]
+		if known {
+			p.Text = fmt.Sprintf("disk %s on %s is missing or empty; it held node %d", path, host, m.node)
+		}
+		switch {
+		case known && (n.State == catalog.NodeRemoved || n.Up && n.Process != d.session().ID()):
+			p.Severity = catalog.SeverityNote
+			p.Fix = fmt.Sprintf(`remove it from the server's settings, or format it, on %s: "atoll node add %s"`, host, path)
+		case known:
+			p.Fix += fmt.Sprintf(`, then "atoll node remove %d"`, m.node)
+		}
+		if m.err != nil {
+			p.Text = fmt.Sprintf("disk %s on %s cannot be opened: %v", path, host, m.err)
+			p.Fix = fmt.Sprintf(`mount the right disk there; or an empty one, and on %s: "atoll node add %s"`, host, path)
+		}
+		out = append(out, p)
+	}
+	return out
+}

@@ -1,0 +1,2 @@
+// Package curve connects the Curve gateway to the control API.
+package curve

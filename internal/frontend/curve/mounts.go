@@ -1,0 +1,55 @@
+package curve
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/frontend"
+	"github.com/atollstore/atoll/internal/gateway/curve"
+)
+
+// Config are the settings of the Curve gateway.
+type Config struct {
+	Trust        bool   // clients on TCP are believed who they say they are
+	RootPassword string // while the user root has none
+	AnySizes     bool   // allow lengths that Curve does not
+	// As in curve.Options.
+	PreciseOpen, DefaultLimits bool
+}
+
+// Frontend serves Curve's calls on the addresses of the control API. It opens no medium: its
+// calls become those of the control API, and data go over NBD.
+type Frontend struct{ cfg Config }
+
+var _ frontend.Frontend = (*Frontend)(nil)
+
+// New returns a gateway that serves nothing yet.
+func New(cfg Config) *Frontend { return &Frontend{cfg} }
+
+// Close implements frontend.Frontend.
+func (f *Frontend) Close() error { return nil }
+
+// Start adds the routes for clients of Curve.
+// Their protocol has no bearer token; who they are they say themselves, and on
+// addresses that others can reach they prove it.
+func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
+	c := f.cfg
+	o := curve.Options{
+		Backend: env.Control, Cluster: env.Catalog.State().Cluster.ID.String(), RootPassword: c.RootPassword,
+		PreciseOpen: c.PreciseOpen, DefaultLimits: c.DefaultLimits,
+		Log: env.Log, Metrics: curve.NewMetrics(env.Registry),
+	}
+	if c.AnySizes {
+		o.Sizes = curve.AnySizes()
+	}
+	g := curve.New(o)
+	var tcp http.Handler = g
+	if !c.Trust {
+		tcp = g.Strict()
+	}
+	for _, path := range []string{"/curve/v1/", "/SnapshotCloneService", "/SnapshotCloneService/"} {
+		env.Route(api.Mount{Path: path, TCP: tcp, Unix: g})
+	}
+	return nil
+}

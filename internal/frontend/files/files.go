@@ -1,0 +1,190 @@
+package files
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/files"
+	webfiles "github.com/atollstore/atoll/internal/gateway/http"
+	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/route"
+)
+
+// fileDoor serves the files of file systems over HTTP. Who may use a file system by the
+// API may do everything in it. Requests for one that another server has open are passed
+// on to that.
+type fileDoor struct {
+	mounts *Mounts
+	router *route.Router
+	web    *webfiles.Gateway
+}
+
+var _ webfiles.Backend = (*fileDoor)(nil)
+
+// handler serves files over HTTP, and mounts of machines without a server. Its callers
+// must have been authenticated.
+func (f *Mounts) handler() http.Handler {
+	d := &fileDoor{mounts: f, router: f.env.Router}
+	d.web = webfiles.New(d, f.log)
+	d.web.UseMemory(f.env.Memory)
+	return d
+}
+
+// A request that reaches a server just after its file system has left is forwarded again.
+// headerHops counts how often, and maxHops is the limit.
+const (
+	headerHops = "Atoll-Hops"
+	maxHops    = 4
+)
+
+// held is the file system that ServeHTTP keeps open for a request, so that it cannot move.
+type held struct {
+	name string
+	fs   *fs.FS
+}
+
+type heldKey struct{}
+
+// ServeHTTP implements http.Handler.
+func (d *fileDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	mount := strings.HasPrefix(r.Header.Get("Upgrade"), files.MountProtocol)
+	if mount && !mayMount(r) { // here: a primary of an older release would take us for root
+		d.mount(w, r)
+		return
+	}
+	name, err := d.target(r)
+	var local *route.Local
+	var remote *route.Remote
+	if name != "" {
+		local, remote, err = d.open(r, name)
+	}
+	if local != nil {
+		defer local.Leave()
+		r = r.WithContext(context.WithValue(r.Context(), heldKey{}, held{name, local.Tenant.(*fs.FS)}))
+	}
+	switch {
+	case err != nil:
+		d.web.Fail(w, r, err)
+	case remote != nil:
+		r.Header.Set(headerHops, strconv.Itoa(hops(r)+1))
+		remote.Proxy(w, r, func(err error) { api.WriteError(w, http.StatusServiceUnavailable, err) })
+	case mount:
+		d.mount(w, r)
+	default:
+		d.web.ServeHTTP(w, r)
+	}
+}
+
+// hops returns how often a request has been forwarded.
+func hops(r *http.Request) int {
+	if !api.Forwarded(r.Context()) {
+		return 0
+	}
+	n, _ := strconv.Atoi(r.Header.Get(headerHops)) // an older release sends none
+	return max(n, 1)
+}
+
+// target returns the file system whose primary must answer a request, "" if any server can: a
+// version is read anywhere. It fails if the request names another user's file system besides.
+func (d *fileDoor) target(r *http.Request) (target string, err error) {
+	var names []string
+	for _, address := range []string{r.URL.EscapedPath(), r.Header.Get("Destination")} {
+		u, err := url.Parse(address)
+		if err != nil || address == "" {
+			continue
+		}
+		name, _, err := files.Parse(u.EscapedPath())
+		if err != nil {
+			continue
+		}
+		names = append(names, name)
+		if route.ActionFor(name) == auth.Write && r.Method != http.MethodOptions {
+			target = name
+		}
+	}
+	for _, name := range names {
+		if name == target {
+			continue
+		}
+		if _, err := d.router.Find(r.Context(), request(r.Context(), name, auth.Read)); errors.Is(err, atoll.ErrDenied) {
+			return "", err
+		}
+	}
+	return target, nil
+}
+
+// open opens a request's target or finds its primary. It leaves a wrong name to the gateway.
+func (d *fileDoor) open(r *http.Request, name string) (*route.Local, *route.Remote, error) {
+	q := request(r.Context(), name, auth.Write)
+	if hops(r) < maxHops {
+		q.Placement = route.PreferHere
+	}
+	local, remote, err := d.router.Open(r.Context(), q)
+	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
+		err = nil
+	}
+	return local, remote, err
+}
+
+// request is what the caller wants of a file system at this server.
+func request(ctx context.Context, name string, act auth.Action) route.Request {
+	return route.Request{Credential: auth.Known(auth.Caller(ctx)), Action: act, Kind: catalog.KindFS, Name: name, Placement: route.OnlyHere}
+}
+
+// VisitFiles implements webfiles.Backend.
+func (d *fileDoor) VisitFiles(ctx context.Context, name string, write bool) (webfiles.Stay, error) {
+	if h, ok := ctx.Value(heldKey{}).(held); ok && h.name == name {
+		return webfiles.Stay{FS: h.fs, Leave: func() {}}, nil
+	}
+	act := auth.Read
+	if write {
+		act = auth.Write
+	}
+	local, _, err := d.router.Open(ctx, request(ctx, name, act))
+	if err != nil {
+		return webfiles.Stay{}, err
+	}
+	return webfiles.Stay{FS: local.Tenant.(*fs.FS), Leave: local.Leave}, nil
+}
+
+// FileSystems implements webfiles.Backend.
+func (d *fileDoor) FileSystems(ctx context.Context) ([]webfiles.Medium, error) {
+	var out []webfiles.Medium
+	who := auth.Caller(ctx)
+	err := d.mounts.env.Media.EachOf(ctx, catalog.KindFS, func(r catalog.Medium) {
+		if who.May(auth.Read, r.Owner) {
+			out = append(out, webfiles.Medium{Name: r.Name, Created: r.Created})
+		}
+	})
+	return out, err
+}
+
+// FileVersions implements webfiles.Backend.
+func (d *fileDoor) FileVersions(ctx context.Context, name string) ([]webfiles.Version, error) {
+	r, err := d.mounts.env.Control.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: name})
+	if err != nil {
+		return nil, err
+	}
+	var out []webfiles.Version
+	for _, v := range slices.Backward(r.Versions) {
+		if v.Deleting || v.Internal {
+			continue
+		}
+		x := webfiles.Version{Name: v.Name, Memo: v.Memo, Time: v.Time.AsTime()}
+		if x.Name == "" {
+			x.Name = strconv.FormatUint(v.Number, 10)
+		}
+		out = append(out, x)
+	}
+	return out, nil
+}

@@ -1,0 +1,94 @@
+// Package frontend is the contract between a server and its gateways.
+//
+// A gateway is a protocol package under internal/gateway, which knows nothing of the cluster, and
+// a Frontend in a package below this one, which connects it to the cluster through an Env. The
+// server starts the frontends of one list in order, and closes them in reverse.
+//
+// A frontend gets its listeners from Env.Listen and applies their policy. It reaches a medium only
+// by Env.Router.Open and Env.Control, which both authorize. It serves what other servers
+// forward to it under an ALPN name of its own.
+// Every gateway has a driver in the conformance suite, e2e/gateways.
+package frontend
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/pki"
+	"github.com/atollstore/atoll/internal/route"
+)
+
+// Frontend connects one gateway to a server.
+type Frontend interface {
+	// Start begins to serve; ctx bounds only the start. If it fails, the server closes the
+	// listeners that it took, and does not call Close.
+	Start(ctx context.Context, env *Env) error
+	// Close disconnects the clients and leaves their media. The media that were in use have
+	// been handed over to other servers by then.
+	Close() error
+}
+
+// Drainer is a Frontend that has work to finish while its media are still open here.
+type Drainer interface {
+	// Drain is called when the server begins to stop, before it hands media over.
+	Drain()
+}
+
+// Env is what a server offers its frontends.
+type Env struct {
+	Router  *route.Router
+	Auth    *auth.Service
+	Listen  *listen.Set
+	Memory  *budget.Pool
+	Control *Control
+	Media   Media
+	Catalog *catalog.Catalog
+	// Identity is the server's certificate, and the CAs that it trusts.
+	Identity *pki.Identity
+	// Session returns the server's present session.
+	Session func() *catalog.Session
+	// Route adds HTTP handlers to the addresses of the control API. Call it during Start.
+	Route func(api.Mount)
+
+	// Gateway says that the server has that role. Without it a frontend need serve only what
+	// other servers forward, since every server can be a primary.
+	Gateway bool
+	Version string // of the program
+
+	// Group counts goroutines that end soon after Close. The server waits for them.
+	Group    *sync.WaitGroup
+	Log      *slog.Logger
+	Registry prometheus.Registerer
+}
+
+// Media is the part of mediaset.Set that frontends use. It has no way to open a medium.
+type Media interface {
+	EachOf(ctx context.Context, kind catalog.MediumKind, fn func(catalog.Medium)) error
+	OnWanted(release func())
+
+	// For NBD.
+	SetNBD(*nbd.Server)
+	Exports(ctx context.Context, seen func(catalog.Medium) bool) ([]nbd.ExportInfo, error)
+	Stat(ctx context.Context, name string) (nbd.Info, error)
+	Contexts(ctx context.Context, name string) ([]string, error)
+	Release(nbd.Device)
+	DropClients(nbd.Device)
+	Connect(context.Context, *mediaset.Handle, *nbd.Session) (nbd.Epochs, error)
+
+	// For mounts.
+	SetMounts(mediaset.MountLister)
+
+	// For MiMei's imports.
+	AnyImportLocked() bool
+	LockForImport(ctx context.Context, s *mediaset.Stay, on bool) error
+}

@@ -1,0 +1,190 @@
+package nbd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/route"
+)
+
+// door is what clients of the NBD gateway see of the volumes, and where their rights
+// are looked at. Whoever comes over the Unix socket is root: only the server's user can
+// enter its directory. Over TCP, when the setting nbd-auth is users, a client
+//
+//   - shows a certificate: it may use, and sees listed, what that user owns, an
+//     administrator everything;
+//   - or names a volume with a key, NAME[@VERSION]@@KEY, which the API gives to those
+//     who may use the volume (Keys);
+//   - or is an import, whose id is its key.
+//
+// What was opened stays open when rights are taken away, unless the certificate is revoked.
+type door struct{ s *Frontend }
+
+var (
+	_ nbd.Exports       = door{}
+	_ nbd.ContextLister = door{}
+)
+
+// credential returns that of the client that ctx belongs to, and whether it is another server.
+func (d door) credential(ctx context.Context) (c auth.Credential, forwarded bool) {
+	p, ok := nbd.PeerOf(ctx)
+	forwarded = p.TLS != nil && p.TLS.NegotiatedProtocol == ALPN
+	if !ok || p.Unix || !forwarded && !d.s.policy.Login {
+		return auth.Trusted(), false
+	}
+	return auth.Certificate(p.TLS), forwarded
+}
+
+// request translates the name of an export. The result names the volume, and has no key in its name.
+func (d door) request(ctx context.Context, name string) (r route.Request, forwarded bool, err error) {
+	r.Credential, forwarded = d.credential(ctx)
+	if base, key, _ := strings.Cut(name, "@@"); auth.IsKey(key) {
+		name, r.Credential = base, r.Credential.WithKey(key)
+	}
+	if name == "" || name[0] == '@' {
+		var only string
+		only, err = d.only(ctx, r.Credential)
+		name = only + name
+	}
+	r.Kind, r.Name, r.Action = catalog.KindVolume, name, route.ActionFor(name)
+	return r, forwarded, err
+}
+
+// find is request, and the volume's record if the client may use it.
+func (d door) find(ctx context.Context, name string) (r route.Request, rec catalog.Medium, err error) {
+	if r, _, err = d.request(ctx, name); err == nil {
+		rec, err = d.s.env.Router.Find(ctx, r)
+	}
+	return r, rec, explain(err)
+}
+
+// explain tells a client without a credential how to get one.
+func explain(err error) error {
+	if errors.Is(err, auth.ErrAnonymous) {
+		return api.WithHint(err, `present a user certificate ("atoll user certificate"), or use the URL that "atoll volume url" prints`)
+	}
+	return err
+}
+
+// only finds the one volume that a client may use, which the empty name means.
+func (d door) only(ctx context.Context, c auth.Credential) (string, error) {
+	who, err := d.s.env.Auth.Identify(ctx, c)
+	if err != nil {
+		return "", err
+	}
+	if who.Anonymous() {
+		return "", auth.ErrAnonymous
+	}
+	var only string
+	n := 0
+	err = d.s.env.Media.EachOf(ctx, catalog.KindVolume, func(r catalog.Medium) {
+		if who.May(auth.Read, r.Owner) {
+			only, n = r.Name, n+1
+		}
+	})
+	if err == nil && n != 1 {
+		err = fmt.Errorf("there are %d volumes; name one: %w", n, atoll.ErrNotExist)
+	}
+	return only, err
+}
+
+// List implements nbd.Exports: a user sees what is its own, a stranger nothing.
+func (d door) List(ctx context.Context) ([]nbd.ExportInfo, error) {
+	c, _ := d.credential(ctx)
+	who, err := d.s.env.Auth.Identify(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	return d.s.env.Media.Exports(ctx, func(r catalog.Medium) bool { return who.May(auth.Read, r.Owner) })
+}
+
+// Stat implements nbd.Exports.
+func (d door) Stat(ctx context.Context, name string) (nbd.Info, error) {
+	r, _, err := d.find(ctx, name)
+	if err != nil {
+		return nbd.Info{}, err
+	}
+	return d.s.env.Media.Stat(ctx, r.Name)
+}
+
+// Contexts implements nbd.ContextLister.
+func (d door) Contexts(ctx context.Context, name string) ([]string, error) {
+	r, rec, err := d.find(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	_, version, _ := mediaset.SplitName(r.Name)
+	if _, forwarded := d.credential(ctx); version == "" && !forwarded { // else who asks has found this server to be the owner
+		n, err := d.s.env.Router.OwnerOf(ctx, rec.ID)
+		if err != nil {
+			return nil, err
+		}
+		if n != nil { // it alone knows what was made just now
+			return contextsAt(ctx, n, rec.Name)
+		}
+	}
+	return d.s.env.Media.Contexts(ctx, r.Name)
+}
+
+// contextsAt asks a volume's owner for the contexts besides base:allocation.
+func contextsAt(ctx context.Context, owner *route.Remote, name string) ([]string, error) {
+	all, err := nbd.ListContexts(ctx, nbd.Address{Network: "tcp", Addr: owner.Process.Wire, Export: name}.String(), nbd.DialOptions{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return owner.Dial(ctx, ALPN) },
+	})
+	return slices.DeleteFunc(all, func(name string) bool { return name == nbd.ContextAllocation }), err
+}
+
+// Open implements nbd.Exports. Clients get a device that follows the volume (follow.go);
+// other servers, on behalf of theirs, the volume itself if it is here.
+func (d door) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, error) {
+	r, forwarded, err := d.request(ctx, name)
+	if err != nil {
+		return nil, nbd.Info{}, explain(err)
+	}
+	if c := nbd.SessionOf(ctx); c != nil {
+		return d.s.openAttached(ctx, r, forwarded, c)
+	}
+	vol, version, _ := mediaset.SplitName(r.Name)
+	if version == "" && !forwarded { // the clients of a volume share a follower, which opens it
+		rec, err := d.s.env.Router.Find(ctx, r)
+		if err != nil {
+			return nil, nbd.Info{}, explain(err)
+		}
+		info := nbd.Info{Name: rec.Name + strings.TrimPrefix(r.Name, vol), Description: mediaset.Describe(rec, 0)}
+		dev, err := d.s.followers.open(ctx, rec, info.Name)
+		return dev, info, err
+	}
+	local, remote, err := d.s.env.Router.Open(ctx, r)
+	switch {
+	case err != nil:
+		return nil, nbd.Info{}, explain(err)
+	case remote != nil:
+		return nil, nbd.Info{}, fmt.Errorf("volume %q has its primary on server %s: %w", vol, remote.Process.Host, atoll.ErrFenced)
+	case version != "":
+		return local.Device, local.Info, nil
+	}
+	return local.Device, nbd.Info{Name: r.Name, Description: mediaset.Describe(local.Rec, 0)}, nil
+}
+
+// Release implements nbd.Exports.
+func (d door) Release(dev nbd.Device) {
+	if remote, ok := dev.(attachedRemote); ok {
+		remote.close()
+		return
+	}
+	if f := d.s.followers.find(dev); f != nil {
+		d.s.followers.release(f)
+		return
+	}
+	d.s.env.Media.Release(dev)
+}

@@ -1,0 +1,143 @@
+package redis
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/frontend"
+	"github.com/atollstore/atoll/internal/gateway/resp"
+	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/route"
+)
+
+// ALPN names the Redis gateway among servers.
+const ALPN = "atoll-redis/1"
+
+// Config are the settings of the Redis gateway.
+type Config struct {
+	Addr     string // for clients; empty or "none" for none
+	Optional bool   // go on without clients if Addr is taken
+}
+
+// Frontend serves databases over Redis's protocol.
+type Frontend struct {
+	cfg Config
+
+	// Set by Start.
+	env       *frontend.Env
+	gateway   *resp.Server
+	redisAddr string
+}
+
+var _ frontend.Frontend = (*Frontend)(nil)
+
+// New returns a gateway that does not listen yet.
+func New(cfg Config) *Frontend { return &Frontend{cfg: cfg} }
+
+// Addr returns the TCP address for clients, empty for none.
+func (s *Frontend) Addr() string { return s.redisAddr }
+
+// Close implements frontend.Frontend.
+func (s *Frontend) Close() error { return s.gateway.Close() }
+
+// Start opens the door for clients of Redis, and serves what the doors of others
+// relay. On loopback clients are root without a password, as NBD's are; beyond it they
+// speak TLS and log in.
+func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
+	s.env = env
+	l, err := s.listenRedis()
+	if err != nil {
+		return err
+	}
+	o := resp.Options{Open: s.openForRedis, Trusted: catalog.Root, Version: env.Version, MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log}
+	if l != nil && l.Policy.Login {
+		o.Login = s.redisLogin
+	}
+	if s.gateway, err = resp.New(o); err != nil {
+		return err
+	}
+	env.Media.OnWanted(s.gateway.ReleaseUnused)
+	// These fail only if the gateway has been closed already.
+	peers := env.Listen.Peer(ALPN)
+	env.Group.Go(func() { _ = s.gateway.ServePeers(peers) })
+	if l != nil {
+		s.redisAddr = l.Addr().String()
+		env.Group.Go(func() { _ = s.gateway.Serve(l) })
+	}
+	return nil
+}
+
+// listenRedis listens for clients of Redis; nil if this server has no door for them.
+func (s *Frontend) listenRedis() (*listen.Listener, error) {
+	if !s.env.Gateway || s.cfg.Addr == "" || s.cfg.Addr == "none" {
+		return nil, nil
+	}
+	l, err := s.env.Listen.Public(s.cfg.Addr, listen.TLS)
+	if err != nil && s.cfg.Optional { // nobody asked for it
+		s.env.Log.Info("default Redis address is in use, so this server has no Redis port; --redis HOST:PORT chooses another", "addr", s.cfg.Addr)
+		return nil, nil
+	}
+	if err != nil {
+		return nil, api.WithHint(fmt.Errorf("redis: %w", err), "is another server running? --redis HOST:PORT chooses another address, --redis none disables Redis")
+	}
+	return l, nil
+}
+
+// trusted is the name of clients who give a password but no name, and of those that need not
+// log in at servers of an older release: root.
+const trusted = "default"
+
+// redisLogin checks a password of one of Atoll's users.
+func (s *Frontend) redisLogin(ctx context.Context, user, password string) (resp.User, error) {
+	if user == trusted {
+		user = catalog.Root
+	}
+	who, err := s.env.Auth.Login(ctx, user, password)
+	return resp.User{Name: who.Name, Admin: who.Root}, err
+}
+
+// openForRedis opens a database for a user. The numbered ones of root are db0 to
+// db15, those of others lie in a directory with the user's name.
+func (s *Frontend) openForRedis(ctx context.Context, user, name string, create bool) (resp.Database, error) {
+	var none resp.Database
+	if user == trusted {
+		user = catalog.Root
+	}
+	path, _, _ := strings.Cut(name, "@")
+	if resp.Numbered(path) && user != catalog.Root {
+		path, name = user+"/"+path, user+"/"+name
+	}
+	r := route.Request{Credential: auth.LoggedIn(user), Action: route.ActionFor(name), Kind: catalog.KindDB, Name: name, Follows: true}
+	local, remote, err := s.env.Router.Open(ctx, r)
+	if create && errors.Is(err, atoll.ErrNotExist) && path == name {
+		if err = s.create(ctx, r.Credential, name); err == nil || errors.Is(err, atoll.ErrExist) {
+			local, remote, err = s.env.Router.Open(ctx, r)
+		}
+	}
+	if err != nil {
+		return none, err
+	}
+	if remote != nil {
+		return none, &resp.Elsewhere{Connect: remote.Dialer(ALPN)}
+	}
+	d := local.Tenant.(*db.DB)
+	return resp.Database{DB: d, Writer: !d.ReadOnly(), Leave: local.Leave}, nil
+}
+
+// create makes a database for the user of a credential.
+func (s *Frontend) create(ctx context.Context, c auth.Credential, name string) error {
+	who, err := s.env.Auth.Identify(ctx, c)
+	if err != nil {
+		return err
+	}
+	_, err = s.env.Control.As(who).CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, Kind: string(catalog.KindDB), Owner: who.Name})
+	return err
+}

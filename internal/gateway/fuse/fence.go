@@ -1,0 +1,242 @@
+package fuse
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+)
+
+// fence keeps processes that lost their locks with a mount from changing anything on the
+// mount that replaces it, until they have closed the files concerned. A lock often guards
+// other files than its own: SQLite would write a journal of outdated pages, and the next
+// reader would roll later commits back with it. A nil fence stops nobody.
+type fence struct {
+	up    atomic.Bool
+	ready chan struct{} // closed when stale is known
+
+	mu    sync.Mutex
+	stale map[int][]descriptor // by process
+}
+
+// descriptor is a file that a process has open on a former mount.
+type descriptor struct {
+	path string // in /proc
+	dev  uint64
+}
+
+// open reports whether it still is. It asks no file system.
+func (d descriptor) open() bool {
+	var st unix.Statx_t
+	err := unix.Statx(unix.AT_FDCWD, d.path, unix.AT_STATX_DONT_SYNC, 0, &st)
+	return err == nil && unix.Mkdev(st.Dev_major, st.Dev_minor) == d.dev
+}
+
+// fences has the latest *fence of each directory. The next one takes over its processes.
+var fences sync.Map
+
+func newFence() *fence {
+	f := &fence{ready: make(chan struct{})}
+	f.up.Store(true)
+	return f
+}
+
+// around runs swap, which replaces the mount on dir, and then finds the processes to stop.
+// Changes wait meanwhile.
+func (f *fence) around(dir string, swap func() error) error {
+	defer close(f.ready)
+	old := find(dir)
+	if old == nil {
+		return swap()
+	}
+	if pin, err := unix.Open(dir, unix.O_PATH|unix.O_CLOEXEC, 0); err == nil { // no other mount gets its number
+		defer func() { _ = unix.Close(pin) }()
+	}
+	if err := swap(); err != nil {
+		return err
+	}
+	f.stale = map[int][]descriptor{}
+	if before, ok := fences.Swap(dir, f); ok {
+		f.inherit(before.(*fence))
+	}
+	for _, name := range entries("/proc") {
+		pid, err := strconv.Atoi(name)
+		if err != nil || pid == os.Getpid() {
+			continue
+		}
+		for _, fd := range entries("/proc/" + name + "/fd") {
+			d := descriptor{"/proc/" + name + "/fd/" + fd, unix.Mkdev(0, uint32(old.minor))}
+			if d.open() && mayBeLocked("/proc/"+name+"/fdinfo/"+fd) {
+				f.stale[pid] = append(f.stale[pid], d)
+			}
+		}
+	}
+	return nil
+}
+
+// entries returns the names in a directory of /proc; none if its process has ended.
+func entries(dir string) []string {
+	d, err := os.Open(dir)
+	if err != nil {
+		return nil
+	}
+	defer d.Close()
+	names, _ := d.Readdirnames(0)
+	return names
+}
+
+// inherit takes over the processes that still have files open on earlier mounts.
+func (f *fence) inherit(before *fence) {
+	<-before.ready
+	before.mu.Lock()
+	defer before.mu.Unlock()
+	for pid, files := range before.stale {
+		for _, d := range files {
+			if d.open() {
+				f.stale[pid] = append(f.stale[pid], d)
+			}
+		}
+	}
+}
+
+// mayBeLocked reads a descriptor's fdinfo. The kernel lists only the locks that it keeps
+// itself, so a file that is open for reading and writing counts as locked too.
+func mayBeLocked(fdinfo string) bool {
+	text, _ := os.ReadFile(fdinfo)
+	_, flags, _ := strings.Cut(string(text), "flags:")
+	var mode int
+	_, _ = fmt.Sscanf(flags, "%o", &mode)
+	return mode&unix.O_ACCMODE == unix.O_RDWR || strings.Contains(flags, "\nlock:")
+}
+
+// stops reports whether a thread may change nothing.
+func (f *fence) stops(thread uint32) bool {
+	if f == nil || !f.up.Load() {
+		return false
+	}
+	<-f.ready
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for pid, files := range f.stale {
+		if i := slices.IndexFunc(files, descriptor.open); i < 0 {
+			delete(f.stale, pid)
+		} else if f.stale[pid] = files[i:]; unix.Access(fmt.Sprintf("/proc/%d/task/%d", pid, thread), unix.F_OK) == nil {
+			return true
+		}
+	}
+	f.up.Store(len(f.stale) > 0)
+	return false
+}
+
+// processes returns those that are stopped.
+func (f *fence) processes() []int {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Sorted(maps.Keys(f.stale))
+}
+
+// changes are the requests that a fence stops: SETATTR, SYMLINK, MKNOD, MKDIR, UNLINK, RMDIR,
+// RENAME, LINK, WRITE, CREATE, FALLOCATE, RENAME2 and COPY_FILE_RANGE.
+var changes = [...]bool{4: true, 6: true, 8: true, 9: true, 10: true, 11: true, 12: true, 13: true, 16: true, 35: true, 43: true, 45: true, 47: true}
+
+// stopsRequest is stops for a request of any kind.
+func (f *fence) stopsRequest(op, thread uint32) bool {
+	return int(op) < len(changes) && changes[op] && f.stops(thread)
+}
+
+// fenced is raw behind a fence, for the same requests.
+type fenced struct {
+	*raw
+	fence *fence
+}
+
+func (f fenced) SetAttr(c <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status {
+	if f.fence.stops(in.Pid) {
+		return gofuse.EIO
+	}
+	return f.raw.SetAttr(c, in, out)
+}
+
+func (f fenced) Symlink(c <-chan struct{}, h *gofuse.InHeader, target, name string, out *gofuse.EntryOut) gofuse.Status {
+	if f.fence.stops(h.Pid) {
+		return gofuse.EIO
+	}
+	return f.raw.Symlink(c, h, target, name, out)
+}
+
+func (f fenced) Mknod(c <-chan struct{}, in *gofuse.MknodIn, name string, out *gofuse.EntryOut) gofuse.Status {
+	if f.fence.stops(in.Pid) {
+		return gofuse.EIO
+	}
+	return f.raw.Mknod(c, in, name, out)
+}
+
+func (f fenced) Mkdir(c <-chan struct{}, in *gofuse.MkdirIn, name string, out *gofuse.EntryOut) gofuse.Status {
+	if f.fence.stops(in.Pid) {
+		return gofuse.EIO
+	}
+	return f.raw.Mkdir(c, in, name, out)
+}
+
+func (f fenced) Unlink(c <-chan struct{}, h *gofuse.InHeader, name string) gofuse.Status {
+	if f.fence.stops(h.Pid) {
+		return gofuse.EIO
+	}
+	return f.raw.Unlink(c, h, name)
+}
+
+func (f fenced) Rmdir(c <-chan struct{}, h *gofuse.InHeader, name string) gofuse.Status {
+	if f.fence.stops(h.Pid) {
+		return gofuse.EIO
+	}
+	return f.raw.Rmdir(c, h, name)
+}
+
+func (f fenced) Rename(c <-chan struct{}, in *gofuse.RenameIn, from, to string) gofuse.Status {
+	if f.fence.stops(in.Pid) {
+		return gofuse.EIO
+	}
+	return f.raw.Rename(c, in, from, to)
+}
+
+func (f fenced) Link(c <-chan struct{}, in *gofuse.LinkIn, name string, out *gofuse.EntryOut) gofuse.Status {
+	if f.fence.stops(in.Pid) {
+		return gofuse.EIO
+	}
+	return f.raw.Link(c, in, name, out)
+}
+
+func (f fenced) Create(c <-chan struct{}, in *gofuse.CreateIn, name string, out *gofuse.CreateOut) gofuse.Status {
+	if f.fence.stops(in.Pid) {
+		return gofuse.EIO
+	}
+	return f.raw.Create(c, in, name, out)
+}
+
+func (f fenced) Fallocate(c <-chan struct{}, in *gofuse.FallocateIn) gofuse.Status {
+	if f.fence.stops(in.Pid) {
+		return gofuse.EIO
+	}
+	return f.raw.Fallocate(c, in)
+}
+
+func (f fenced) Writev(c <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) {
+	if f.fence.stops(in.Pid) {
+		return 0, gofuse.EIO
+	}
+	return f.raw.Writev(c, in, data)
+}
+
+func (f fenced) CopyFileRange(c <-chan struct{}, in *gofuse.CopyFileRangeIn) (uint32, gofuse.Status) {
+	if f.fence.stops(in.Pid) {
+		return 0, gofuse.EIO
+	}
+	return f.raw.CopyFileRange(c, in)
+}

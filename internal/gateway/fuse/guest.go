@@ -1,0 +1,252 @@
+package fuse
+
+import (
+	"strings"
+	"sync/atomic"
+	"syscall"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/atollstore/atoll/internal/medium/fs"
+)
+
+// Guest is a Unix user on another machine who mounts a file system with the credential of its
+// owner. The requests are not believed to come from a kernel, so they get the rights that the
+// owner has over HTTP: everything in the file system, but nothing that grants privileges on
+// a machine where root has mounted it.
+type Guest struct{ UID, GID uint32 }
+
+// Limits of one guest's mount.
+const (
+	maxGuestRequests = 64 // in progress; further ones wait
+	maxGuestWaiters  = 48 // of those, waiting for a lock
+	maxGuestLocks    = 1024
+)
+
+// guestFS answers a guest. Every file appears as the guest's, so that its kernel allows what
+// the owner may do. A new file is stored with the owner of its directory.
+type guestFS struct {
+	*raw
+	owner   gofuse.Owner
+	waiters atomic.Int32
+}
+
+// attr returns the attributes of a node as they are stored.
+func (g *guestFS) attr(node uint64) (fs.Attr, gofuse.Status) {
+	if node == hallID {
+		return fs.Attr{Mode: syscall.S_IFDIR}, gofuse.OK
+	}
+	r := g.of(&node)
+	defer r.done()
+	a, err := r.c.Attr(r.node(node))
+	return a, status(err)
+}
+
+// adopt makes the owner of the directory the caller of a request that creates an inode there.
+func (g *guestFS) adopt(h *gofuse.InHeader) gofuse.Status {
+	dir, st := g.attr(h.NodeId)
+	h.Uid, h.Gid = dir.UID, dir.GID
+	return st
+}
+
+// create runs a request that makes an inode of a mode.
+func (g *guestFS) create(h *gofuse.InHeader, mode uint32, out *gofuse.EntryOut, run func() gofuse.Status) gofuse.Status {
+	if mode&fs.SetIDBits != 0 {
+		return gofuse.EPERM
+	}
+	st := g.adopt(h)
+	if st.Ok() {
+		st = run()
+	}
+	out.Owner = g.owner
+	return st
+}
+
+// dropPrivileges prepares a file for a change of its content or its ACL.
+func (g *guestFS) dropPrivileges(node uint64) gofuse.Status {
+	r := g.of(&node)
+	defer r.done()
+	return status(fs.DropPrivileges(r.ctx(), r.c, r.node(node)))
+}
+
+// Lookup answers LOOKUP.
+func (g *guestFS) Lookup(cancel <-chan struct{}, h *gofuse.InHeader, name string, out *gofuse.EntryOut) gofuse.Status {
+	st := g.raw.Lookup(cancel, h, name, out)
+	out.Owner = g.owner
+	return st
+}
+
+// GetAttr answers GETATTR.
+func (g *guestFS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.AttrOut) gofuse.Status {
+	st := g.raw.GetAttr(cancel, in, out)
+	out.Owner = g.owner
+	return st
+}
+
+// SetAttr answers SETATTR. Giving a file to the guest changes nothing, as it appears so already.
+func (g *guestFS) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status {
+	a, st := g.attr(in.NodeId)
+	has := func(bit uint32) bool { return in.Valid&bit != 0 }
+	switch {
+	case !st.Ok():
+	case has(gofuse.FATTR_UID) && in.Uid != g.owner.Uid, has(gofuse.FATTR_GID) && in.Gid != g.owner.Gid,
+		has(gofuse.FATTR_MODE) && (a.IsDevice() || !a.IsDir() && in.Mode&fs.SetIDBits != 0):
+		st = gofuse.EPERM
+	case has(gofuse.FATTR_SIZE):
+		st = g.dropPrivileges(in.NodeId)
+	}
+	if st.Ok() {
+		in.Valid &^= gofuse.FATTR_UID | gofuse.FATTR_GID
+		st = g.raw.SetAttr(cancel, in, out)
+	}
+	out.Owner = g.owner
+	return st
+}
+
+// Mknod answers MKNOD. The only device that it makes is a whiteout.
+func (g *guestFS) Mknod(cancel <-chan struct{}, in *gofuse.MknodIn, name string, out *gofuse.EntryOut) gofuse.Status {
+	switch kind := in.Mode &^ 0o7777; {
+	case kind == syscall.S_IFREG, kind == syscall.S_IFIFO, kind == syscall.S_IFSOCK, kind == syscall.S_IFCHR && in.Rdev == 0:
+		return g.create(&in.InHeader, in.Mode, out, func() gofuse.Status { return g.raw.Mknod(cancel, in, name, out) })
+	}
+	return gofuse.EPERM
+}
+
+// Mkdir answers MKDIR. A directory may have set-ID bits.
+func (g *guestFS) Mkdir(cancel <-chan struct{}, in *gofuse.MkdirIn, name string, out *gofuse.EntryOut) gofuse.Status {
+	return g.create(&in.InHeader, 0, out, func() gofuse.Status { return g.raw.Mkdir(cancel, in, name, out) })
+}
+
+// Symlink answers SYMLINK.
+func (g *guestFS) Symlink(cancel <-chan struct{}, h *gofuse.InHeader, target, name string, out *gofuse.EntryOut) gofuse.Status {
+	return g.create(h, 0, out, func() gofuse.Status { return g.raw.Symlink(cancel, h, target, name, out) })
+}
+
+// Create answers CREATE.
+func (g *guestFS) Create(cancel <-chan struct{}, in *gofuse.CreateIn, name string, out *gofuse.CreateOut) gofuse.Status {
+	return g.create(&in.InHeader, in.Mode, &out.EntryOut, func() gofuse.Status { return g.raw.Create(cancel, in, name, out) })
+}
+
+// Tmpfile answers TMPFILE.
+func (g *guestFS) Tmpfile(cancel <-chan struct{}, in *gofuse.CreateIn, out *gofuse.CreateOut) gofuse.Status {
+	return g.create(&in.InHeader, in.Mode, &out.EntryOut, func() gofuse.Status { return g.raw.Tmpfile(cancel, in, out) })
+}
+
+// Link answers LINK.
+func (g *guestFS) Link(cancel <-chan struct{}, in *gofuse.LinkIn, name string, out *gofuse.EntryOut) gofuse.Status {
+	st := g.raw.Link(cancel, in, name, out)
+	out.Owner = g.owner
+	return st
+}
+
+// Rename answers RENAME and RENAME2, which may make a whiteout.
+func (g *guestFS) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, oldName, newName string) gofuse.Status {
+	if st := g.adopt(&in.InHeader); !st.Ok() {
+		return st
+	}
+	return g.raw.Rename(cancel, in, oldName, newName)
+}
+
+// Writev answers WRITE.
+func (g *guestFS) Writev(cancel <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) {
+	if st := g.dropPrivileges(in.NodeId); !st.Ok() {
+		return 0, st
+	}
+	return g.raw.Writev(cancel, in, data)
+}
+
+// Fallocate answers FALLOCATE.
+func (g *guestFS) Fallocate(cancel <-chan struct{}, in *gofuse.FallocateIn) gofuse.Status {
+	if st := g.dropPrivileges(in.NodeId); !st.Ok() {
+		return st
+	}
+	return g.raw.Fallocate(cancel, in)
+}
+
+// CopyFileRange answers COPY_FILE_RANGE.
+func (g *guestFS) CopyFileRange(cancel <-chan struct{}, in *gofuse.CopyFileRangeIn) (uint32, gofuse.Status) {
+	if st := g.dropPrivileges(in.NodeIdOut); !st.Ok() {
+		return 0, st
+	}
+	return g.raw.CopyFileRange(cancel, in)
+}
+
+// permitXattr prepares a node for a change of an extended attribute, or refuses that. An ACL
+// decides who may run a program or open a device.
+func (g *guestFS) permitXattr(node uint64, name string) gofuse.Status {
+	a, st := g.attr(node)
+	switch {
+	case !st.Ok():
+		return st
+	case !fs.IsUserXattr(name) || a.IsDevice():
+		return gofuse.EPERM
+	case strings.HasPrefix(name, "user."):
+		return gofuse.OK
+	}
+	return g.dropPrivileges(node)
+}
+
+// SetXAttr answers SETXATTR.
+func (g *guestFS) SetXAttr(cancel <-chan struct{}, in *gofuse.SetXAttrIn, name string, data []byte) gofuse.Status {
+	if st := g.permitXattr(in.NodeId, name); !st.Ok() {
+		return st
+	}
+	return g.raw.SetXAttr(cancel, in, name, data)
+}
+
+// RemoveXAttr answers REMOVEXATTR. The kernel removes a file's capabilities before it writes.
+func (g *guestFS) RemoveXAttr(cancel <-chan struct{}, h *gofuse.InHeader, name string) gofuse.Status {
+	if name == "security.capability" {
+		return g.dropPrivileges(h.NodeId)
+	}
+	if st := g.permitXattr(h.NodeId, name); !st.Ok() {
+		return st
+	}
+	return g.raw.RemoveXAttr(cancel, h, name)
+}
+
+// Ioctl answers IOCTL.
+func (g *guestFS) Ioctl(cancel <-chan struct{}, in *gofuse.IoctlIn, data []byte, result *gofuse.IoctlOut, out []byte) gofuse.Status {
+	if setsFlags(in.Cmd) {
+		return gofuse.EPERM
+	}
+	return g.raw.Ioctl(cancel, in, data, result, out)
+}
+
+// lockable refuses locks on anything but regular files: the server opens what is locked.
+func (g *guestFS) lockable(node uint64) gofuse.Status {
+	a, st := g.attr(node)
+	if st.Ok() && a.Mode&syscall.S_IFMT != syscall.S_IFREG {
+		return gofuse.EINVAL
+	}
+	return st
+}
+
+// GetLk answers GETLK.
+func (g *guestFS) GetLk(cancel <-chan struct{}, in *gofuse.LkIn, out *gofuse.LkOut) gofuse.Status {
+	if st := g.lockable(in.NodeId); !st.Ok() {
+		return st
+	}
+	return g.raw.GetLk(cancel, in, out)
+}
+
+// SetLk answers SETLK.
+func (g *guestFS) SetLk(cancel <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
+	if st := g.lockable(in.NodeId); !st.Ok() {
+		return st
+	}
+	return g.raw.SetLk(cancel, in)
+}
+
+// SetLkw answers SETLKW. Waiters must leave room for the request that unlocks.
+func (g *guestFS) SetLkw(cancel <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
+	try := *in
+	if st := g.SetLk(cancel, &try); st != gofuse.EAGAIN {
+		return st
+	}
+	defer g.waiters.Add(-1)
+	if g.waiters.Add(1) > maxGuestWaiters {
+		return status(fs.ErrNoLocks)
+	}
+	return g.raw.SetLkw(cancel, in)
+}

@@ -1,0 +1,142 @@
+package fuse
+
+import (
+	"encoding/binary"
+	"fmt"
+	"sync"
+	"unsafe"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// Requests that screen knows, besides those of the relay.
+const (
+	opGetXattr  = 22
+	opListXattr = 23
+	opInit      = 26
+	opRead      = 15
+	opReadDir   = 28
+	opInterrupt = 36
+	opIoctl     = 39
+)
+
+// guestRequestSize returns the least length of a request that a guest may send, with its
+// header; 0 for any other request.
+func guestRequestSize(op uint32) uintptr {
+	switch op {
+	case 1, 5, 6, 10, 11, 17, 24, 38: // LOOKUP, READLINK, SYMLINK, UNLINK, RMDIR, STATFS, REMOVEXATTR, DESTROY
+		return requestHeader
+	case opForget, opForgetMany, opInterrupt, opGetXattr, opListXattr, opOpen, 9, 12, 13, 21, 27: // MKDIR, RENAME, LINK, SETXATTR, OPENDIR
+		return requestHeader + 8
+	case opInit, 3, 8, 20, 30, 35, 45, 51: // GETATTR, MKNOD, FSYNC, FSYNCDIR, CREATE, RENAME2, TMPFILE
+		return requestHeader + 16
+	case opRelease, opFlush, 29, 46: // RELEASEDIR, LSEEK
+		return requestHeader + 24
+	case opIoctl, 43: // FALLOCATE
+		return requestHeader + 32
+	case opRead, opReadDir, 16: // WRITE
+		return unsafe.Sizeof(gofuse.ReadIn{})
+	case opSetLock, opWaitLock, 31: // GETLK
+		return unsafe.Sizeof(gofuse.LkIn{})
+	case 47: // COPY_FILE_RANGE
+		return unsafe.Sizeof(gofuse.CopyFileRangeIn{})
+	case 4: // SETATTR
+		return unsafe.Sizeof(gofuse.SetAttrIn{})
+	}
+	return 0
+}
+
+// replySize returns how large a buffer a request of at least guestRequestSize asks for.
+func replySize(op uint32, p []byte) uint32 {
+	switch op {
+	case opRead, opReadDir:
+		return binary.NativeEndian.Uint32(p[unsafe.Offsetof(gofuse.ReadIn{}.Size):])
+	case opGetXattr, opListXattr:
+		return binary.NativeEndian.Uint32(p[unsafe.Offsetof(gofuse.GetXAttrIn{}.Size):])
+	case opIoctl:
+		return binary.NativeEndian.Uint32(p[unsafe.Offsetof(gofuse.IoctlIn{}.OutSize):])
+	}
+	return 0
+}
+
+// screen stands between a guest and the FUSE library, which trusts the kernel: it allocates
+// what a request asks for, and starts a goroutine for each.
+type screen struct {
+	started bool          // INIT has come; for admit only
+	slots   chan struct{} // one for each request in pending, but for interrupts
+	ended   chan struct{} // closed when no more replies come
+
+	mu      sync.Mutex
+	pending map[uint64]bool // numbers of requests: even, and one more for their interrupts
+}
+
+func newScreen() *screen {
+	return &screen{slots: make(chan struct{}, maxGuestRequests), ended: make(chan struct{}), pending: map[uint64]bool{}}
+}
+
+// admit waits until a request may go to the library. If it returns a number, that is the
+// answer instead. An error is for a message that no kernel sends.
+func (s *screen) admit(p []byte) (unix.Errno, error) {
+	op, id := binary.NativeEndian.Uint32(p[4:]), binary.NativeEndian.Uint64(p[8:])
+	bad := func(why string) (unix.Errno, error) {
+		return 0, fmt.Errorf("FUSE request %d of %d bytes %s: %w", op, len(p), why, atoll.ErrInvalid)
+	}
+	least, first := guestRequestSize(op), !s.started
+	s.started = true
+	switch {
+	case first != (op == opInit):
+		return bad("is out of order")
+	case least == 0:
+		return unix.ENOSYS, nil
+	case len(p) < int(least):
+		return bad("is too short")
+	case binary.NativeEndian.Uint16(p[unsafe.Offsetof(gofuse.InHeader{}.TotalExtlen):]) != 0:
+		return bad("has extensions")
+	case replySize(op, p) > farWrite:
+		return bad("asks for too much")
+	case op == opForget, op == opForgetMany: // no reply, and the library reads no further meanwhile
+		return 0, nil
+	case op == opInterrupt:
+		if target := binary.NativeEndian.Uint64(p[requestHeader:]); id != target+1 || id%2 == 0 {
+			return bad("has a wrong number")
+		} else if !s.add(id) {
+			return unix.EAGAIN, nil // it has overtaken its request; the kernel sends it again
+		}
+		return 0, nil
+	case id == 0 || id%2 != 0 || !s.add(id):
+		return bad("has a wrong number")
+	}
+	select {
+	case s.slots <- struct{}{}:
+		return 0, nil
+	case <-s.ended:
+		return 0, atoll.ErrClosed
+	}
+}
+
+// add notes a request; false if it is pending already, or interrupts none that is.
+func (s *screen) add(id uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.pending[id] || id%2 != 0 && !s.pending[id-1] {
+		return false
+	}
+	s.pending[id] = true
+	return true
+}
+
+// answered notes a message of the library.
+func (s *screen) answered(p []byte) {
+	id := binary.NativeEndian.Uint64(p[8:])
+	s.mu.Lock()
+	request := id%2 == 0 && s.pending[id]
+	delete(s.pending, id)
+	delete(s.pending, id|1)
+	s.mu.Unlock()
+	if request {
+		<-s.slots
+	}
+}

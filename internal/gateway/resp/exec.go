@@ -1,0 +1,348 @@
+package resp
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/db"
+)
+
+// EXEC opens all databases that a transaction names, takes all their turns, and has it
+// admitted. Only then does the first command run, so nothing parts it. Each database has a
+// log of its own, and no crash is survived between two: a transaction may read many
+// databases, but change only one.
+
+const msgTwoDatabases = "EXECABORT a transaction can change only one database; use one transaction for each"
+
+// maxOpens bounds how often databases are opened for one transaction.
+const maxOpens = 256
+
+// part is what a transaction does with a database, under one of its names.
+type part struct {
+	name    string
+	used    bool   // by a command, or by FLUSHALL
+	writes  bool   // a command needs the right to
+	need    demand // the greatest of its commands, not counting flushes
+	flushes bool   // by FLUSHDB or FLUSHALL
+	whole   bool   // it has commands that may have to be taken back
+
+	o  *opened
+	tx *db.Tx
+}
+
+// plan is the parts of a transaction, the first being the database that is selected.
+type plan []part
+
+func (p *plan) part(name string) *part {
+	i := slices.IndexFunc(*p, func(x part) bool { return x.name == name })
+	if i < 0 {
+		i, *p = len(*p), append(*p, part{name: name})
+	}
+	return &(*p)[i]
+}
+
+// plan finds out what the queued commands need, or why they cannot be one unit.
+func (c *conn) plan() (p plan, refusal string) {
+	at := c.dbName
+	p.part(at)
+	for i, q := range c.multi.list {
+		switch name := q.cmd.name; {
+		case name == "select":
+			if to, ok := selected(q.a[1]); ok {
+				at = p.part(to).name
+			}
+		case name == "flushall" && flushArgs(q.a):
+			for n := range databases {
+				x := p.part("db" + strconv.Itoa(n))
+				x.used, x.flushes = true, true
+			}
+		case leadsElsewhere(q, at):
+			return nil, "EXECABORT a transaction can not move or copy to another database"
+		case logsIn(q) && c.l.s.o.Login != nil && i < len(c.multi.list)-1:
+			return nil, "EXECABORT a transaction can log in only with its last command"
+		case q.cmd.flags&(read|write) != 0:
+			x, need := p.part(at), q.cmd.demand(q.a)
+			x.used, x.writes = true, x.writes || q.cmd.flags&write != 0
+			x.whole = x.whole || need == scripted || need == growsUnsized
+			if name == "flushdb" {
+				x.flushes = true
+			} else {
+				x.need = max(x.need, need)
+			}
+		}
+	}
+	return p, ""
+}
+
+// leadsElsewhere reports whether a command is a MOVE or COPY out of the database at.
+func leadsElsewhere(q queued, at string) bool {
+	var target []byte
+	if q.cmd.name == "move" {
+		target = q.a[2]
+	}
+	for i := 3; q.cmd.name == "copy" && i+1 < len(q.a); i++ {
+		if is(q.a[i], "db") {
+			target = q.a[i+1]
+		}
+	}
+	return number(string(target)) >= 0 && "db"+string(target) != at
+}
+
+func logsIn(q queued) bool {
+	return q.cmd.name == "auth" || q.cmd.name == "hello" && slices.ContainsFunc(q.a, func(p []byte) bool { return is(p, "auth") })
+}
+
+// endMulti ends the transaction and the watch of keys.
+func (c *conn) endMulti() { c.multi, c.watched = nil, nil }
+
+// refuseMulti ends a transaction of which nothing was done.
+func (c *conn) refuseMulti(err error) {
+	c.endMulti()
+	c.err(err)
+}
+
+// execHere runs the transaction at this server. Whenever it has to wait it starts over with again.
+func (c *conn) execHere(again func()) {
+	p, refusal := c.plan()
+	if refusal != "" {
+		c.endMulti()
+		c.fail(refusal)
+		return
+	}
+	if !c.openParts(p, again) {
+		return
+	}
+	if slices.ContainsFunc(c.watched, func(w watch) bool { return w.db == nil || w.db.Err() != nil }) {
+		c.endMulti()
+		c.nullArray()
+		return
+	}
+	c.execOpen(p, again)
+	if !c.away { // not deferred: after a panic the units have to be spoiled first
+		c.l.leaveBeside()
+	}
+}
+
+// execOpen runs a transaction whose databases are open, if it may.
+func (c *conn) execOpen(p plan, again func()) {
+	if busy := c.takeTurns(p); busy != nil {
+		c.l.leave()
+		c.awaitTurn(busy, again)
+		return
+	}
+	for _, w := range c.watched {
+		if c.l.held(w.db).Version(db.None, []byte(w.key)) != w.version {
+			c.endMulti()
+			c.nullArray()
+			return
+		}
+	}
+	changed, ok := p.changed()
+	if !ok {
+		c.endMulti()
+		c.fail(msgTwoDatabases)
+		return
+	}
+	if changed != nil {
+		d, need, n := changed.o.DB, max(changed.need, deletes), int64(c.multi.bytes)
+		if !c.admitBytes(d, changed.tx, need, n) {
+			c.awaitSpace(d, need, n, again, c.refuseMulti)
+			return
+		}
+		if !d.Prepared() {
+			c.refuseMulti(atoll.ErrNoSpace)
+			return
+		}
+		c.wrote = true
+	}
+	c.runMulti(p, changed)
+}
+
+// openParts makes sure that all databases of a plan are open and may be used so. It returns
+// false if the transaction was refused, or goes on later.
+func (c *conn) openParts(p plan, again func()) bool {
+	s, m := c.l.s, c.multi
+	for i := 1; i < len(p); i++ {
+		x := &p[i]
+		if !x.used && Numbered(x.name) {
+			continue
+		}
+		x.o = s.known(c.user, x.name)
+		if x.o == nil || x.o.DB == s.empty && (x.writes || !slices.Contains(m.opened, x.name)) {
+			if m.opened = append(m.opened, x.name); len(m.opened) > maxOpens {
+				c.refuseMulti(atoll.ErrUnavailable)
+			} else {
+				c.await(x.name, x.writes, again, c.refuseMulti)
+			}
+			return false
+		}
+		if x.writes && !x.o.Writer {
+			c.endMulti()
+			c.db = x.o
+			c.readOnly()
+			c.db = nil
+			return false
+		}
+	}
+	if !p[0].used {
+		return true
+	}
+	need := read
+	if p[0].writes {
+		need = write
+	}
+	if !c.use(need, again, nil) {
+		if !c.away {
+			c.endMulti()
+		}
+		return false
+	}
+	p[0].o = c.db
+	return true
+}
+
+// takeTurns takes the turns of all databases that are used or watched, and returns the first
+// that is not free. It waits for none: a group of versions takes turns in another order.
+func (c *conn) takeTurns(p plan) (busy *db.DB) {
+	l, first := c.l, true
+	take := func(d *db.DB) *db.Tx {
+		if first {
+			if first = false; l.tryTurn(d) == nil {
+				return nil
+			}
+		}
+		return c.turnBeside(d)
+	}
+	for i := range p {
+		if x := &p[i]; x.used {
+			if x.tx, x.o.used = take(x.o.DB), l.now; x.tx == nil {
+				return x.o.DB
+			}
+		}
+	}
+	for _, w := range c.watched {
+		if take(w.db) == nil {
+			return w.db
+		}
+	}
+	return nil
+}
+
+// turnBeside returns the turn of a database without leaving another; nil if it is not free, or
+// the database has failed.
+func (c *conn) turnBeside(d *db.DB) *db.Tx {
+	tx := c.l.held(d)
+	if tx == nil {
+		if tx = d.TryEnter(); tx == nil {
+			return nil
+		}
+		if d.Err() != nil {
+			tx.Leave()
+			return nil
+		}
+		c.l.beside = append(c.l.beside, heldTurn{d, tx})
+	}
+	c.uses(d)
+	return tx
+}
+
+// held returns the turn of a database if the loop has it.
+func (l *loop) held(d *db.DB) *db.Tx {
+	if l.at == d {
+		return l.tx
+	}
+	for _, h := range l.beside {
+		if h.db == d {
+			return h.tx
+		}
+	}
+	return nil
+}
+
+// changed returns the part whose database the transaction changes, nil if none; false if
+// there are several. To flush a database without keys is no change.
+func (p plan) changed() (changed *part, ok bool) {
+	for i := range p {
+		x := &p[i]
+		if x.need == reads && !(x.flushes && x.o.Writer && x.tx.Keys(db.None) > 0) {
+			continue
+		}
+		if changed == nil {
+			changed = x
+			continue
+		}
+		if changed.o.DB != x.o.DB {
+			return nil, false
+		}
+		changed.need, changed.whole = max(changed.need, x.need), changed.whole || x.whole
+	}
+	return changed, true
+}
+
+// runMulti runs the commands of a transaction that has all it needs.
+func (c *conn) runMulti(p plan, changed *part) {
+	m, from, name := c.multi, len(c.out), c.dbName
+	defer c.endMulti()
+	m.running = true
+	list, last := m.list, m.list[len(m.list):]
+	if n := len(list) - 1; n >= 0 && logsIn(list[n]) { // which ends the turns
+		list, last = list[:n], list[n:]
+	}
+	c.array(len(m.list))
+	run := func() error {
+		for _, q := range list {
+			if c.runQueued(p, changed, q); m.abort != nil {
+				return m.abort
+			}
+		}
+		if m.grew && changed.whole {
+			return fits(changed.tx)
+		}
+		return nil
+	}
+	var err error
+	if changed != nil && changed.whole {
+		err = changed.tx.Whole(run)
+	} else {
+		err = run()
+	}
+	if err != nil {
+		c.out, c.db, c.dbName = c.out[:from], nil, name
+		delete(c.l.s.scripts.libs, changed.o.DB) // it may have loaded some
+		if errors.Is(err, atoll.ErrNoSpace) {
+			c.err(err)
+		} else {
+			c.fail("EXECABORT " + err.Error())
+		}
+		return
+	}
+	if c.l.at != nil && c.l.blocked[c.l.at] != nil {
+		c.l.serve(c.l.at)
+	}
+	for _, q := range last {
+		q.cmd.run(c, nil, q.a)
+	}
+}
+
+// runQueued runs one command of a transaction, in the turn of the database that it is for.
+func (c *conn) runQueued(p plan, changed *part, q queued) {
+	var tx *db.Tx
+	switch {
+	case q.cmd.flags&(read|write) != 0:
+		x := p.part(c.dbName)
+		c.db, tx = x.o, x.tx
+		tx.Next()
+		if c.l.s.events != "" {
+			c.listen(tx, x.o.DB)
+		}
+		c.multi.grew = c.multi.grew || q.cmd.demand(q.a) >= grows
+	case q.cmd.name == "flushall" && changed != nil:
+		if slices.ContainsFunc(p, func(x part) bool { return Numbered(x.name) && x.o != nil && x.o.DB == changed.o.DB }) {
+			tx = changed.tx
+		}
+	}
+	c.last = q.cmd.name
+	q.cmd.run(c, tx, q.a)
+}

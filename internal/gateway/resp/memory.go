@@ -1,0 +1,266 @@
+package resp
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/budget"
+)
+
+// A connection has a claim on the server's budget for its large requests, its transaction and the
+// replies that its client has not taken. Input is claimed before it is read. The size of a reply
+// is known only when it is made: one that does not fit is dropped and its command repeated when
+// there is memory, or, if the command has changed something, counted all the same.
+
+const (
+	// uncountedBytes is how much input, and how much output, a connection may have without a claim.
+	uncountedBytes = readSize
+	// inputCopies is how often a written byte is in memory: in the request, a record, a batch
+	// and the log.
+	inputCopies = 4
+	// claimAhead is how much of an announced argument is claimed at once, so that the share does
+	// not fill with the beginnings of requests.
+	claimAhead = 2 << 20
+	// discardFor is how long the input of a refused client is read and dropped.
+	discardFor = time.Minute
+)
+
+// memory is what a connection has of the budget.
+type memory struct {
+	share *budget.Share
+	claim budget.Claim       // a goroutine's while stop is set
+	out   int                // how long the output may become before the claim has to grow
+	stop  context.CancelFunc // ends the wait for memory; nil without one
+
+	idle   int       // seconds of pressure in which the client has neither sent nor taken anything
+	looked time.Time // when the last of them was counted
+	moved  time.Time // when the client last took something, or began to hold memory
+
+	overruns int // seconds of pressure in which its unsent replies were part of an overrun
+
+	overrun bool  // the share was overrun when the present input was taken up
+	refusal error // how the last wait ended, until that is told
+	granted bool  // the last wait succeeded, and nothing was done since
+	paused  bool  // no more commands run until the replies have left
+	discard bool  // the client was refused
+}
+
+// need returns the claim for so much more input and so long an output.
+func (c *conn) need(more, out int) (n int64) {
+	in := len(c.parser.rest) + more
+	if c.multi != nil {
+		in += c.multi.bytes
+	}
+	if in > uncountedBytes {
+		n = inputCopies * int64(in)
+	}
+	if out > uncountedBytes {
+		n += int64(out)
+	}
+	return n
+}
+
+// reserveInput reports whether more requests may be read and run now.
+func (c *conn) reserveInput() bool {
+	m, p := &c.mem, &c.parser
+	granted := m.granted
+	m.granted, m.overrun = false, false
+	switch {
+	case m.discard:
+		return true
+	case c.need(0, 0) > 0:
+		more := readSize
+		if p.left > 0 && p.bulk > 0 {
+			more = max(more, min(p.pos+p.bulk-len(p.rest), claimAhead))
+		}
+		if m.claim.Held() >= c.need(readSize, len(c.out)) {
+			m.idle = 0
+			return true
+		}
+		return c.reserve(c.need(more, len(c.out)), c.refuseInput)
+	case !granted && m.claim.Held() == 0 && m.share.Overrun():
+		m.overrun = true
+	}
+	return true
+}
+
+// runsInOverrun reports whether a command may run now although the share is overrun. Those that
+// can produce large output wait; the rest, such as PING and CLIENT KILL, do not.
+func (c *conn) runsInOverrun(name []byte) bool {
+	cmd := c.l.s.find(name)
+	if cmd == nil || cmd.flags&(read|write) == 0 && cmd.name != "exec" && cmd.name != "publish" && cmd.name != "spublish" {
+		return true
+	}
+	c.mem.overrun = false
+	return c.reserve(1, c.refuseInput)
+}
+
+// blocksWithClaim reports whether a command may wait without a deadline while memory is claimed.
+func (c *conn) blocksWithClaim(name []byte) bool {
+	if c.mem.claim.Held() == 0 || c.multi != nil {
+		return false
+	}
+	cmd := c.l.s.find(name)
+	return cmd != nil && cmd.flags&blocking != 0
+}
+
+// settleBeforeBlocking gives back what earlier requests have left, before a forwarded command
+// that may wait without a deadline.
+func (c *conn) settleBeforeBlocking() {
+	p := &c.parser
+	if p.args = nil; cap(p.rest) > keptRequestBytes {
+		p.rest = slices.Clone(p.rest)
+	}
+	c.settleMemory(false)
+}
+
+// reserve reports whether the claim has n bytes. If not, the connection stops until it has, and
+// then goes on; or refused is called first.
+func (c *conn) reserve(n int64, refused func(error)) bool {
+	m := &c.mem
+	if m.idle = 0; m.claim.Try(n) {
+		return true
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	m.stop = cancel
+	c.l.wg.Go(func() {
+		defer cancel()
+		err := m.claim.Wait(ctx, n)
+		if !c.l.post(func() { c.waited(err, refused) }) {
+			m.claim.Release()
+		}
+	})
+	return false
+}
+
+func (c *conn) waited(err error, refused func(error)) {
+	m := &c.mem
+	if m.stop, m.granted, m.idle = nil, err == nil, 0; c.closed {
+		m.claim.Release()
+		return
+	}
+	if err != nil {
+		refused(err)
+	}
+	c.goOn()
+}
+
+// refuseInput tells the client that its request was not run, and ends the connection. What it
+// still sends is dropped, since a reset would keep it from reading the reason.
+func (c *conn) refuseInput(err error) {
+	c.join()
+	c.fail("OOM " + err.Error())
+	c.parser, c.multi, c.mem.discard = parser{limit: c.parser.limit}, nil, true
+	c.endTransfers()
+	time.AfterFunc(discardFor, func() { c.l.post(c.close) })
+}
+
+// claimReply makes the claim cover a reply that begins at from. It returns false if that was
+// dropped instead, and the command has to be repeated.
+func (c *conn) claimReply(name []byte, from int) bool {
+	m := &c.mem
+	out, refusal := len(c.out)+uncountedBytes, m.refusal
+	if m.refusal = nil; m.stop != nil || c.closed {
+		return true
+	}
+	n := c.need(0, out)
+	m.idle = 0
+	switch {
+	case m.claim.Try(n):
+		m.out = out
+	case len(c.out)-from <= uncountedBytes || !c.repeatable(name):
+		m.claim.Set(n)
+		m.paused = true
+	case refusal != nil:
+		c.out = slices.Clone(c.out[:from])
+		c.fail("OOM " + refusal.Error())
+	default:
+		c.out = slices.Clone(c.out[:from])
+		c.reserve(n, func(err error) { m.refusal = err })
+		return false
+	}
+	return true
+}
+
+// repeatable reports whether the command that has just run has ended and changed nothing.
+func (c *conn) repeatable(name []byte) bool {
+	cmd := c.l.s.find(name)
+	return cmd != nil && cmd.flags&(read|write|now) == read && !is(name, "eval_ro") && !is(name, "evalsha_ro") && !is(name, "fcall_ro") &&
+		c.plain() && !c.away && !c.cut && !c.leaving && c.wait == nil && c.long.going == nil
+}
+
+// settleMemory makes the claim what the connection holds after a flush, which has sent
+// something if moved is set.
+func (c *conn) settleMemory(moved bool) {
+	m, p := &c.mem, &c.parser
+	if len(c.out) == 0 {
+		if m.paused, m.overruns = false, 0; m.discard {
+			_ = unix.Shutdown(c.fd, unix.SHUT_WR) // it is closed later in any case
+		}
+	}
+	if m.stop != nil || c.closed {
+		return
+	}
+	held, n := m.claim.Held(), c.need(0, len(c.out))
+	if m.out = max(len(c.out), uncountedBytes); held == 0 && n == 0 {
+		return
+	}
+	if moved || held == 0 {
+		m.idle, m.moved = 0, c.l.now
+	}
+	m.claim.Set(n)
+	if n == 0 {
+		p.args = nil // they point into the large request
+		if p.left == 0 {
+			p.spans = nil
+		}
+		if cap(p.rest) > uncountedBytes && m.share.Used() > m.share.Limit()/2 {
+			p.rest = slices.Clone(p.rest)
+		}
+	} else if c.subs.count() > 0 && len(c.out)-c.sent > outPause && c.l.now.Sub(m.moved) > budget.StallTime && m.share.Overrun() {
+		c.l.s.log.Warn("client disconnected: it does not read its messages, and memory is short", "peer", c.peer)
+		c.close() // here, since keyspace events come without any request that waits
+	}
+}
+
+// releaseMemory gives back what a closed connection has.
+func (c *conn) releaseMemory() {
+	if c.mem.stop != nil {
+		c.mem.stop() // waited does the rest
+		return
+	}
+	c.mem.claim.Release()
+}
+
+// evictStalled disconnects clients that hold memory which others wait for, and neither send nor
+// take anything. It counts its calls, so that a loop that stood still blames no client.
+//
+// An overrun holds up even small commands. So if it lasts as long, the client with the largest
+// replies is disconnected too, although it is reading them.
+func (l *loop) evictStalled(share *budget.Share) {
+	const patience = int(budget.StallTime / time.Second)
+	var largest *conn
+	overrun := share.Overrun()
+	for _, c := range l.conns {
+		m := &c.mem
+		busy := c.away && (c.far == nil || !c.far.blocking)
+		if m.share != share || m.stop != nil || m.claim.Held() == 0 || busy || c.in || l.now.Sub(m.looked) < time.Second/2 {
+			continue
+		}
+		if m.idle, m.looked = m.idle+1, l.now; m.idle > patience {
+			l.s.log.Warn("client disconnected: it was stalled while others waited for its memory", "peer", c.peer)
+			c.close()
+		} else if !overrun || len(c.out) <= uncountedBytes {
+			m.overruns = 0
+		} else if m.overruns++; m.overruns > patience && (largest == nil || len(c.out) > len(largest.out)) {
+			largest = c
+		}
+	}
+	if largest != nil && share.Overrun() {
+		l.s.log.Warn("client disconnected: it read large replies too slowly while others waited for its memory", "peer", largest.peer)
+		largest.close()
+	}
+}

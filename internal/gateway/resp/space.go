@@ -1,0 +1,167 @@
+package resp
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/db"
+)
+
+// A command that may add data is admitted before it runs, and refused with OOM when there
+// is no space and none can be reclaimed. Reads and deletions are not asked about.
+
+// spaceFlags returns how a command that writes stands to free space, if not by the size of
+// its arguments.
+func spaceFlags(name string) flags {
+	const (
+		freeing = " del unlink getdel getex flushdb expire pexpire expireat pexpireat persist rename renamenx move" +
+			" lpop rpop lmpop blpop brpop blmpop lrem ltrim spop srem hdel zrem zpopmin zpopmax zmpop bzpopmin bzpopmax bzmpop" +
+			" zremrangebyrank zremrangebyscore zremrangebylex xdel xtrim xack "
+		copying = " copy sort bitop pfmerge sinterstore sunionstore sdiffstore zinterstore zunionstore zdiffstore zrangestore" +
+			" geosearchstore georadius georadiusbymember linsert "
+	)
+	switch name = " " + name + " "; {
+	case strings.Contains(freeing, name):
+		return frees
+	case strings.Contains(copying, name):
+		return unsized
+	}
+	return 0
+}
+
+// demand is what a request needs of free space.
+type demand uint8
+
+const (
+	reads        demand = iota // nothing
+	deletes                    // what the reserve has
+	scripted                   // that of the commands it calls
+	grows                      // about the size of its arguments
+	growsUnsized               // what is known only when it has run
+)
+
+func (cmd *command) demand(a [][]byte) demand {
+	switch {
+	case cmd.flags&write == 0:
+		return reads
+	case cmd.flags&frees != 0:
+		if cmd.name == "getex" && len(a) == 2 {
+			return reads
+		}
+		return deletes
+	case cmd.flags&unsized != 0:
+		optional := cmd.name == "sort" || strings.HasPrefix(cmd.name, "georadius")
+		if optional && !slices.ContainsFunc(a[2:], func(p []byte) bool { return is(p, "store") || is(p, "storedist") }) {
+			return reads
+		}
+		return growsUnsized
+	}
+	switch cmd.name {
+	case "eval", "evalsha", "fcall":
+		return scripted
+	case "function":
+		if is(a[1], "delete") || is(a[1], "flush") {
+			return deletes
+		} else if !is(a[1], "load") && !is(a[1], "restore") {
+			return reads
+		}
+	case "xgroup":
+		if is(a[1], "destroy") || is(a[1], "delconsumer") {
+			return deletes
+		}
+	}
+	return grows
+}
+
+// sizeOf returns about how many bytes a request stores.
+func sizeOf(a [][]byte) (n int64) {
+	const perRecord = 24
+	for _, p := range a {
+		n += int64(len(p)) + perRecord
+	}
+	return n
+}
+
+// admission is what waiting for space has led to, for the request that runs.
+type admission struct {
+	until     time.Time // end of all its waiting; zero before the first wait
+	tolerated bool      // a script may run, and fails if it needs space
+}
+
+// admit reports whether a request may run now, in a turn of its database; else awaitSpace
+// has to decide.
+func (c *conn) admit(d *db.DB, tx *db.Tx, need demand, a [][]byte) bool {
+	return need == reads || c.admitBytes(d, tx, need, sizeOf(a))
+}
+
+func (c *conn) admitBytes(d *db.DB, tx *db.Tx, need demand, n int64) bool {
+	if c.admission.tolerated {
+		return true
+	}
+	return d.Prepared() && (need == deletes || tx.Admit(n))
+}
+
+// awaitSpace waits outside of the loop until there is space for a request of n bytes, and then
+// runs again; or refuse, and nothing has changed. Waiting sets nothing aside, so again has to
+// ask for admission again: others may have taken the space.
+func (c *conn) awaitSpace(d *db.DB, need demand, n int64, again func(), refuse func(error)) {
+	result := c.admission
+	if result.until.IsZero() {
+		result.until = time.Now().Add(syncLimit)
+	}
+	c.leaveFor(func() func() {
+		ctx, cancel := context.WithDeadline(context.Background(), result.until)
+		defer cancel()
+		var err error
+		if need != deletes {
+			if err = atoll.ErrNoSpace; ctx.Err() == nil {
+				err = d.Admit(ctx, n)
+			}
+		}
+		result.tolerated = need == scripted && errors.Is(err, atoll.ErrNoSpace)
+		if need == deletes || result.tolerated {
+			err = d.Prepare()
+		}
+		if result.tolerated && errors.Is(err, atoll.ErrNoSpace) {
+			err = nil
+		}
+		if failure := d.Err(); errors.Is(failure, atoll.ErrClosed) || errors.Is(failure, atoll.ErrFenced) {
+			result.tolerated, err = false, nil // it is looked for again
+		} else if failure != nil {
+			err = atoll.ErrUnavailable
+		}
+		return func() {
+			if err != nil {
+				refuse(err)
+				return
+			}
+			c.admission = result
+			again()
+		}
+	})
+}
+
+// fits ends a unit of db.Tx.Whole, which is taken back if its changes find no space.
+func fits(tx *db.Tx) error {
+	if !tx.Fits() {
+		return atoll.ErrNoSpace
+	}
+	return nil
+}
+
+// runIfFits runs a command, and takes it back if there is no space for what it has written.
+func (c *conn) runIfFits(tx *db.Tx, run func()) {
+	from := len(c.out)
+	err := tx.Whole(func() error {
+		run()
+		return fits(tx)
+	})
+	if err != nil {
+		c.out = c.out[:from]
+		c.err(err)
+	}
+}

@@ -1,0 +1,117 @@
+package health
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/member"
+)
+
+// What happens in the cluster is noted in the catalog: by the server where it
+// happens, and what is seen in the state by the one that leads. The log is no place
+// to count: a server notes few things a second, and says how many it left out.
+
+const (
+	eventQueue = 256
+	eventBurst = 50 // noted at once
+	eventEvery = 200 * time.Millisecond
+	trimEvery  = 10 * time.Minute
+)
+
+// EventLog is this server's way of noting events without waiting for it.
+type EventLog struct {
+	opts  EventOptions
+	queue chan catalog.Event
+	lost  atomic.Int64
+}
+
+// EventOptions are what an EventLog needs.
+type EventOptions struct {
+	// Session returns the server's present session, Leads whether it is the elected controller.
+	Session func() *catalog.Session
+	Leads   func() bool
+	Host    string // the server's name; empty: that in its session
+	Offline bool   // drop all events
+	Log     *slog.Logger
+}
+
+// NewEventLog returns a log that queues events until it is run.
+func NewEventLog(o EventOptions) *EventLog {
+	return &EventLog{opts: o, queue: make(chan catalog.Event, eventQueue)}
+}
+
+// Note has an event recorded some time soon.
+func (l *EventLog) Note(ctx context.Context, e catalog.Event) {
+	if l.opts.Offline {
+		return
+	}
+	e.Time = time.Now().UTC()
+	if who := api.CallerOf(ctx); e.Actor == "" && who.Member == "" {
+		e.Actor = who.Name
+	}
+	if e.Server = l.opts.Host; e.Server == "" {
+		e.Server = l.opts.Session().Process().Host
+	}
+	select {
+	case l.queue <- e:
+	default:
+		l.lost.Add(1)
+	}
+}
+
+// Run writes what was noted, and while this server leads what the state shows.
+func (l *EventLog) Run(ctx context.Context, cat *catalog.Catalog) {
+	room, refill := eventBurst, time.NewTicker(eventEvery)
+	defer refill.Stop()
+	trim := time.NewTicker(trimEvery)
+	defer trim.Stop()
+	var seen *catalog.State
+	for {
+		queue := l.queue
+		if room == 0 {
+			queue = nil
+		}
+		changed := cat.Changed()
+		st := cat.State()
+		if leader := st.Leaders[member.ControllerRole]; seen == nil || !l.opts.Leads() {
+			// What changes while nobody leads, such as the loss of the leader's own nodes, is
+			// left for the next leader to tell.
+			if !leader.IsZero() && (seen == nil || leader != l.opts.Session().ID()) {
+				seen = st
+			}
+		} else if st != seen {
+			for _, e := range controller.Events(seen, st) {
+				l.Note(ctx, e)
+			}
+			seen = st
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case e := <-queue:
+			room--
+			if err := cat.Note(ctx, e); err != nil && ctx.Err() == nil {
+				l.opts.Log.Warn("event not recorded", "event", e.Text, "object", e.Object, "err", err)
+			}
+		case <-refill.C:
+			if room = min(room+1, eventBurst); room == eventBurst {
+				if n := l.lost.Swap(0); n > 0 {
+					l.Note(ctx, catalog.Event{Kind: "call", Level: "warn", Text: fmt.Sprintf("%d events were dropped: too many", n)})
+				}
+			}
+		case <-trim.C:
+			if l.opts.Leads() {
+				if _, err := cat.TrimEvents(ctx, catalog.KeepEvents); err != nil && ctx.Err() == nil {
+					l.opts.Log.Warn("old events not deleted", "err", err)
+				}
+			}
+		}
+	}
+}

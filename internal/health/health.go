@@ -1,0 +1,360 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/route"
+	"github.com/atollstore/atoll/internal/stream"
+)
+
+// Health is one list of problems, made by controller.Health from the catalog's state. What
+// only one server can see, it publishes there: in its process's record, or as a defect of a
+// medium. A server adds its own problems to the list directly, too, since the catalog may be
+// what is broken.
+
+const (
+	monitorEvery = time.Second
+	// controllersEvery is how often the leader looks whether all controllers run.
+	controllersEvery = 3 * time.Second
+	// quorumWait is how long a caller waits for a lapsed session to be renewed.
+	quorumWait = time.Second
+)
+
+// Options are what a monitor needs.
+type Options struct {
+	Catalog    *catalog.Catalog
+	Nodes      *stream.Nodes
+	Membership *member.Membership
+	Disks      *disks.Set
+	Media      *mediaset.Set
+	Router     *route.Router
+	// Session returns the server's present session, Leads whether it is the elected controller.
+	Session func() *catalog.Session
+	Leads   func() bool
+	// Note records an event.
+	Note func(context.Context, catalog.Event)
+	// Group counts probes of disks, which may outlast the call that began them.
+	Group    *sync.WaitGroup
+	Log      *slog.Logger
+	Registry prometheus.Registerer
+
+	Data, Listen string // the data directory, and the address of the API
+	Replicas     int    // default for new media; 0: by the number of nodes
+	Level        int    // newest format level of this program
+	ExternalEtcd bool
+	CurveTrusts  bool // clients of Curve are not asked for passwords
+	Demo         bool
+}
+
+// New returns a monitor whose checks do not run yet.
+func New(o Options) *Monitor {
+	return &Monitor{
+		opts: o, cat: o.Catalog, nodes: o.Nodes, membership: o.Membership, disks: o.Disks, volumes: o.Media, router: o.Router,
+		session: o.Session, leads: o.Leads, note: o.Note, wg: o.Group, log: o.Log,
+	}
+}
+
+// Monitor runs a server's health checks and holds their latest findings.
+type Monitor struct {
+	opts       Options
+	cat        *catalog.Catalog
+	nodes      *stream.Nodes
+	membership *member.Membership
+	disks      *disks.Set
+	volumes    *mediaset.Set
+	router     *route.Router
+	session    func() *catalog.Session
+	leads      func() bool
+	note       func(context.Context, catalog.Event)
+	wg         *sync.WaitGroup
+	log        *slog.Logger
+
+	probes sync.Map // by directory, a chan struct{} with room for the one who probes it
+
+	mu struct {
+		sync.Mutex
+		etcd        kv.EtcdStatus     // zero if it does not answer
+		controllers []catalog.Problem // at the leader
+		media       []catalog.Problem
+	}
+}
+
+// Start starts the health checks, and the repairs of media that follow from them.
+func (s *Monitor) Start(ctx context.Context) (stop func() error) {
+	s.opts.Registry.MustRegister(healthCollector{s})
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	every := func(d time.Duration, step func(context.Context)) {
+		wg.Go(func() {
+			tick := time.NewTicker(d)
+			defer tick.Stop()
+			for {
+				select {
+				case <-ctx.Done():
+					return
+				case <-tick.C:
+					step(ctx)
+				}
+			}
+		})
+	}
+	every(monitorEvery, (&publisher{s: s}).step)
+	every(monitorEvery, s.checkOpenMedia)
+	every(monitorEvery, s.KeepAllReplicas)
+	every(controllersEvery, s.checkControllers)
+	every(monitorEvery, NewReplicaAudit(s).step)
+	every(monitorEvery, (&defectTender{s: s}).step)
+	return func() error {
+		cancel()
+		wg.Wait()
+		return nil
+	}
+}
+
+// Health is the health of the cluster as this server sees it. It waits for nothing.
+func (s *Monitor) Health() controller.Summary {
+	st, me := *s.cat.State(), s.session().ID()
+	if p, is := st.Processes[me]; is && len(p.Problems) > 0 { // they may be out of date
+		p.Problems = nil
+		st.Processes = maps.Clone(st.Processes)
+		st.Processes[me] = p
+	}
+	st.Defects = s.knownDefects(&st)
+	return controller.Summarize(slices.Concat(s.sessionProblems(), s.ownProblems(), controller.Health(&st).Problems))
+}
+
+// ownProblems lists what this server has to publish, the worst first.
+func (s *Monitor) ownProblems() []catalog.Problem {
+	st := s.cat.State()
+	host := s.session().Process().Host
+	more := s.disks.Problems(st, host)
+	if err := s.membership.EtcdMaintenanceError(); err != nil {
+		more = append(more, catalog.Problem{
+			Code: "catalog-maintenance", Severity: catalog.SeverityNote, Object: host,
+			Text: fmt.Sprintf("%s cannot compact or defragment the catalog: %v", host, err), Fix: cmp.Or(api.Hint(err), "the server retries; see its log for details"),
+		})
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return controller.Summarize(slices.Concat(catalogProblems(s.mu.etcd, st.Fullness), s.mu.controllers, more, s.mu.media)).Problems
+}
+
+// sessionProblems says why this server cannot use the catalog, if it cannot.
+func (s *Monitor) sessionProblems() []catalog.Problem {
+	if s.session().Valid() {
+		return nil
+	}
+	return []catalog.Problem{s.NoQuorum()}
+}
+
+// NoQuorum is the problem of a server whose session is not renewed.
+func (s *Monitor) NoQuorum() catalog.Problem {
+	p := catalog.Problem{
+		Code: "catalog-no-quorum", Severity: catalog.SeverityCritical,
+		Text: "no quorum: this server is running but cannot reach a majority of the controllers, so it serves no media",
+		Fix:  `start the controllers that are down, or repair the network to them; if a majority is permanently lost: "atoll cluster restore"`,
+	}
+	if s.opts.ExternalEtcd {
+		p.Text = "no quorum: this server is running but its etcd does not respond, so it serves no media"
+		p.Fix = `bring a majority of etcd's members back; "etcdctl endpoint health --cluster" shows them`
+	} else if known := s.membership.KnownControllers(); len(known) > 1 {
+		p.Text += "; the controllers were last seen at " + strings.Join(known, ", ")
+	}
+	return p
+}
+
+// awaitSession reports whether this server's session is valid, or becomes so in a moment.
+func (s *Monitor) awaitSession(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, quorumWait)
+	defer cancel()
+	return s.pollSession(ctx, true)
+}
+
+// WithSession runs fn, and cancels it if the session lapses: it would wait in vain for the
+// catalog. ok is false if fn did not get to its end for that reason.
+func (s *Monitor) WithSession(ctx context.Context, fn func(context.Context) error) (ok bool, err error) {
+	for s.awaitSession(ctx) {
+		run, cancel := context.WithCancel(ctx)
+		lapsed := make(chan bool)
+		go func() {
+			is := s.pollSession(run, false)
+			cancel()
+			lapsed <- is
+		}()
+		err = fn(run)
+		cancel()
+		if !<-lapsed || err == nil || ctx.Err() != nil {
+			return true, err
+		}
+	}
+	return false, nil
+}
+
+// pollSession waits until the session's validity is as wanted; false if ctx ends first.
+func (s *Monitor) pollSession(ctx context.Context, valid bool) bool {
+	tick := time.NewTicker(50 * time.Millisecond)
+	defer tick.Stop()
+	for s.session().Valid() != valid {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-tick.C:
+		}
+	}
+	return true
+}
+
+// catalogProblems judges the size and the alarms of etcd.
+func catalogProblems(etcd kv.EtcdStatus, full catalog.Fullness) (out []catalog.Problem) {
+	add := func(severity catalog.Severity, code, text, fix string) {
+		out = append(out, catalog.Problem{Code: code, Severity: severity, Text: text, Fix: fix})
+	}
+	const remove = `remove media that are not needed, then run "atoll trash purge"`
+	if slices.Contains(etcd.Alarms, kv.AlarmCorrupt) {
+		add(catalog.SeverityCritical, "catalog-corrupt", "the controllers disagree about the catalog (etcd alarm CORRUPT), so it refuses writes",
+			`"atoll controller replace OLD NEW" for the one that the log names, or "atoll cluster restore"`)
+	}
+	if slices.Contains(etcd.Alarms, kv.AlarmNoSpace) {
+		add(catalog.SeverityCritical, "catalog-no-space", "the catalog is at its quota (etcd alarm NOSPACE), so media cannot be opened",
+			"the servers compact it and clear the alarm within seconds; if an external etcd keeps it, raise its --quota-backend-bytes and give Atoll's user its root role")
+	}
+	if full.All {
+		add(catalog.SeverityDegraded, "catalog-full", "the catalog is full: no media, directories or users can be created", remove)
+	} else if n := len(full.Owners); n > 0 {
+		add(catalog.SeverityNote, "catalog-share", fmt.Sprintf("users that have used up their share of the catalog and can create nothing: %d", n), remove)
+	}
+	return out
+}
+
+// checkControllers has the leader look for controllers that do not run.
+func (s *Monitor) checkControllers(ctx context.Context) {
+	var found []catalog.Problem
+	if s.leads() && !s.opts.ExternalEtcd {
+		ctx, cancel := context.WithTimeout(ctx, controllersEvery)
+		defer cancel()
+		r, err := s.membership.ListControllers(ctx, nil)
+		if err != nil {
+			return // the last finding stands; without a quorum that is the problem
+		}
+		for _, c := range r.Controllers {
+			if !c.Up && !c.Learner {
+				found = append(found, catalog.Problem{
+					Code: "controller-down", Severity: catalog.SeverityDegraded, Object: c.Id, Text: fmt.Sprintf("controller %s (%s) is down", c.Id, c.Address),
+					Fix: fmt.Sprintf(`start its server; if it is lost: "atoll controller replace %s NEW"`, c.Id),
+				})
+			}
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.controllers = found
+}
+
+// publisher keeps this server's problems in its process's record. One goroutine uses it.
+type publisher struct {
+	s         *Monitor
+	session   *catalog.Session // under which published was recorded
+	published []catalog.Problem
+	lapsed    time.Time // since when the session is not valid; zero while it is
+}
+
+func (p *publisher) step(ctx context.Context) {
+	s := p.s
+	etcd, err := s.membership.EtcdStatus(ctx)
+	if err != nil {
+		etcd = kv.EtcdStatus{} // the session shows whether that matters
+	}
+	s.mu.Lock()
+	s.mu.etcd = etcd
+	s.mu.Unlock()
+	sess := s.session()
+	if !sess.Valid() {
+		if p.lapsed.IsZero() {
+			p.lapsed = time.Now()
+		}
+		return
+	}
+	if !p.lapsed.IsZero() { // an event can only be recorded afterwards
+		s.note(ctx, catalog.Event{Kind: "health", Level: "warn", Text: fmt.Sprintf("resolved: server %s had no quorum for about %v", sess.Process().Host, time.Since(p.lapsed).Round(time.Second))})
+		p.lapsed = time.Time{}
+	}
+	if sess != p.session {
+		p.session, p.published = sess, nil
+	}
+	if now := s.ownProblems(); !slices.Equal(now, p.published) {
+		ctx, cancel := context.WithTimeout(ctx, disks.ReportTimeout)
+		defer cancel()
+		if err := sess.SetProblems(ctx, now); err != nil {
+			s.log.Debug("problems not published; retrying", "err", err)
+			p.published = []catalog.Problem{{}} // the outcome is unknown
+			return
+		}
+		p.published = now
+	}
+}
+
+// PlainUser reports whether a call of the API, which always has a caller, comes from a user
+// who is no administrator.
+func PlainUser(ctx context.Context) bool {
+	who := api.CallerOf(ctx)
+	return who.Name != "" && !who.Root
+}
+
+// VisibleHealth is health without what the caller may not know: only administrators learn
+// the names of media.
+func VisibleHealth(h controller.Summary, admin bool) controller.Summary {
+	if admin {
+		return h
+	}
+	problems := slices.Clone(h.Problems)
+	for i, p := range problems {
+		if p.Private {
+			problems[i] = catalog.Problem{Code: p.Code, Severity: p.Severity, Text: "a medium has the problem " + p.Code, Fix: `"atoll status" shows its name to an administrator`}
+		}
+	}
+	return controller.Summarize(problems)
+}
+
+// ProblemMessages converts problems for the API.
+func ProblemMessages(list []catalog.Problem) (out []*atollv1.Problem) {
+	for _, p := range list {
+		out = append(out, &atollv1.Problem{Code: p.Code, Severity: string(p.Severity), Object: p.Object, Text: p.Text, Fix: p.Fix})
+	}
+	return out
+}
+
+// Healthy implements api.Backend.
+func (s *Monitor) Healthy() error {
+	s.mu.Lock()
+	etcd := s.mu.etcd
+	s.mu.Unlock()
+	if list := append(s.sessionProblems(), catalogProblems(etcd, catalog.Fullness{})...); len(list) > 0 {
+		return fmt.Errorf("%s: %w", list[0].Text, atoll.ErrUnavailable)
+	}
+	return nil
+}
+
+// Problems implements api.ProblemLister.
+func (s *Monitor) Problems(ctx context.Context) (grade string, list []*atollv1.Problem) {
+	h := VisibleHealth(s.Health(), api.CallerOf(ctx).Root) // here there may be no caller
+	return string(h.Grade), ProblemMessages(h.Problems)
+}

@@ -1,0 +1,38 @@
+package health
+
+import (
+	"net/http"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	dto "github.com/prometheus/client_model/go"
+
+	"github.com/atollstore/atoll/internal/auth"
+)
+
+// MetricsHandler serves the metrics of g. With private, only administrators get those that have a
+// medium's name as a label.
+func MetricsHandler(g prometheus.Gatherer, private bool) http.Handler {
+	all := promhttp.HandlerFor(g, promhttp.HandlerOpts{})
+	if !private {
+		return all
+	}
+	public := promhttp.HandlerFor(prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+		families, err := g.Gather()
+		return slices.DeleteFunc(families, namesMedia), err
+	}), promhttp.HandlerOpts{})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if auth.Caller(r.Context()).May(auth.Administer, "") {
+			all.ServeHTTP(w, r)
+		} else {
+			public.ServeHTTP(w, r)
+		}
+	})
+}
+
+func namesMedia(f *dto.MetricFamily) bool {
+	return slices.ContainsFunc(f.Metric, func(m *dto.Metric) bool {
+		return slices.ContainsFunc(m.Label, func(l *dto.LabelPair) bool { return l.GetName() == "name" })
+	})
+}

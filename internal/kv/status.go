@@ -1,0 +1,83 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// Alarms of etcd. While one is raised, etcd refuses writes.
+const (
+	AlarmNoSpace = "NOSPACE" // a member reached its quota; Maintainer clears it
+	AlarmCorrupt = "CORRUPT" // members disagree about the data; an operator must act
+)
+
+// defaultQuota is etcd's own default, assumed for members before 3.6, which do not
+// report theirs.
+const defaultQuota = 2 << 30
+
+// EtcdStatus is the state of an etcd member's database. Sizes are in bytes.
+type EtcdStatus struct {
+	Size   int64    // of the file; etcd raises AlarmNoSpace when this reaches Quota
+	InUse  int64    // of Size: records and their history; defragmenting frees the rest
+	Quota  int64    // of the member
+	Alarms []string // of the whole cluster, sorted, each kind once
+	Leader bool     // the member knows a leader, so there is a quorum
+
+	rev     int64
+	assumed bool // the member did not report its Quota
+}
+
+// Limit is the value of InUse from which the catalog takes no new media,
+// directories or users. The rest of the quota is the reserve that lets servers start,
+// media open and removals finish.
+func (s EtcdStatus) Limit() int64 { return s.Quota / 4 * 3 }
+
+// Full reports whether the catalog is at its Limit.
+func (s EtcdStatus) Full() bool { return s.InUse >= s.Limit() }
+
+// Share is how much the records of one user other than root may take.
+func (s EtcdStatus) Share() int64 { return s.Quota / 8 }
+
+// Status asks the member that requests go to. It needs no quorum and writes nothing.
+func (e *Etcd) Status(ctx context.Context) (EtcdStatus, error) {
+	c, at, _ := e.client()
+	st, err := e.memberStatus(ctx, c)
+	if err != nil {
+		return st, fmt.Errorf("read the status of etcd: %w", e.judge(at, err))
+	}
+	return st, nil
+}
+
+func (e *Etcd) memberStatus(ctx context.Context, c *clientv3.Client) (EtcdStatus, error) {
+	ctx, done := context.WithTimeout(ctx, statusTimeout)
+	defer done()
+	var resp *clientv3.StatusResponse
+	var err error
+	if conn := c.ActiveConnection(); conn == nil {
+		resp, err = c.Status(ctx, "")
+	} else { // unlike the client's call, this one tells why there is no connection
+		var raw *pb.StatusResponse
+		raw, err = pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
+		resp = (*clientv3.StatusResponse)(raw)
+	}
+	if err != nil {
+		return EtcdStatus{}, rpctypes.Error(err)
+	}
+	st := EtcdStatus{Size: resp.DbSize, InUse: resp.DbSizeInUse, Quota: resp.DbSizeQuota, Leader: resp.Leader != 0, rev: resp.Header.Revision}
+	if st.Quota <= 0 {
+		st.Quota, st.assumed = cmp.Or(e.quota, defaultQuota), true
+	}
+	for _, alarm := range []string{AlarmCorrupt, AlarmNoSpace} {
+		if slices.ContainsFunc(resp.Errors, func(text string) bool { return strings.Contains(text, alarm) }) {
+			st.Alarms = append(st.Alarms, alarm)
+		}
+	}
+	return st, nil
+}

@@ -1,0 +1,188 @@
+package kv
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// Switch is a KV behind which another one can take the place of the present one
+// while it is in use: both lead to the same store, by another way. A server that
+// becomes a member of the store, or is none any more, changes its way so.
+type Switch struct {
+	mu struct {
+		sync.Mutex // held for memory work only
+		way        *way
+		held       chan struct{} // while calls wait for another way; closed with it
+	}
+}
+
+// way is a KV and who is on it.
+type way struct {
+	kv    KV
+	calls sync.WaitGroup
+	left  chan struct{} // closed when another way is taken
+}
+
+var _ KV = (*Switch)(nil)
+
+// NewSwitch returns a Switch that leads to kv.
+func NewSwitch(kv KV) *Switch {
+	s := &Switch{}
+	s.mu.way = &way{kv: kv, left: make(chan struct{})}
+	return s
+}
+
+// Use has every call from now on go to kv, ends the watches of the KV before,
+// and waits for its calls, all of which have deadlines. The caller then closes that
+// one.
+func (s *Switch) Use(kv KV) {
+	next := &way{kv: kv, left: make(chan struct{})}
+	s.mu.Lock()
+	old, held := s.mu.way, s.mu.held
+	s.mu.way, s.mu.held = next, nil
+	s.mu.Unlock()
+	close(old.left)
+	if held != nil {
+		close(held)
+	}
+	old.calls.Wait()
+}
+
+// Hold has calls wait until Use gives them another way, or their contexts end, and
+// returns when those before have their answers. Use must follow soon.
+func (s *Switch) Hold() {
+	s.mu.Lock()
+	old := s.mu.way
+	if s.mu.held == nil {
+		s.mu.held = make(chan struct{})
+	}
+	s.mu.Unlock()
+	old.calls.Wait()
+}
+
+// enter returns the way to take; its calls are done when the caller has its
+// answer.
+func (s *Switch) enter(ctx context.Context) (*way, error) {
+	for {
+		s.mu.Lock()
+		w, held := s.mu.way, s.mu.held
+		if held == nil {
+			w.calls.Add(1)
+		}
+		s.mu.Unlock()
+		if held == nil {
+			return w, nil
+		}
+		select {
+		case <-held:
+		case <-ctx.Done():
+			return nil, fmt.Errorf("wait for a way to the store: %w: %w", ctx.Err(), atoll.ErrUnavailable)
+		}
+	}
+}
+
+// Get implements KV.
+func (s *Switch) Get(ctx context.Context, key string) (KeyValue, error) {
+	w, err := s.enter(ctx)
+	if err != nil {
+		return KeyValue{}, err
+	}
+	defer w.calls.Done()
+	return w.kv.Get(ctx, key)
+}
+
+// Range implements KV.
+func (s *Switch) Range(ctx context.Context, prefix, after string, limit int) ([]KeyValue, int64, error) {
+	w, err := s.enter(ctx)
+	if err != nil {
+		return nil, 0, err
+	}
+	defer w.calls.Done()
+	return w.kv.Range(ctx, prefix, after, limit)
+}
+
+// Txn implements KV.
+func (s *Switch) Txn(ctx context.Context, t Txn) (TxnResult, error) {
+	w, err := s.enter(ctx)
+	if err != nil {
+		return TxnResult{}, err
+	}
+	defer w.calls.Done()
+	return w.kv.Txn(ctx, t)
+}
+
+// Grant implements KV.
+func (s *Switch) Grant(ctx context.Context, ttl time.Duration) (LeaseID, error) {
+	w, err := s.enter(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer w.calls.Done()
+	return w.kv.Grant(ctx, ttl)
+}
+
+// KeepAlive implements KV.
+func (s *Switch) KeepAlive(ctx context.Context, id LeaseID) error {
+	w, err := s.enter(ctx)
+	if err != nil {
+		return err
+	}
+	defer w.calls.Done()
+	return w.kv.KeepAlive(ctx, id)
+}
+
+// Revoke implements KV.
+func (s *Switch) Revoke(ctx context.Context, id LeaseID) error {
+	w, err := s.enter(ctx)
+	if err != nil {
+		return err
+	}
+	defer w.calls.Done()
+	return w.kv.Revoke(ctx, id)
+}
+
+// Watch implements KV.
+func (s *Switch) Watch(ctx context.Context, prefix string, rev int64) <-chan WatchBatch {
+	w, err := s.enter(ctx)
+	out := make(chan WatchBatch)
+	if err != nil {
+		close(out) // ctx has ended
+		return out
+	}
+	defer w.calls.Done()
+	ctx, stop := context.WithCancel(ctx)
+	in := w.kv.Watch(ctx, prefix, rev)
+	go func() { // ends with in, which ends with ctx
+		defer close(out)
+		defer func() {
+			stop()
+			for range in {
+			}
+		}()
+		for {
+			var b WatchBatch
+			ok := true
+			select {
+			case b, ok = <-in:
+			case <-w.left:
+				b.Err = fmt.Errorf("watch: switched to another etcd connection: %w", atoll.ErrUnreachable)
+			}
+			if !ok {
+				return
+			}
+			select {
+			case out <- b:
+			case <-ctx.Done():
+				return
+			}
+			if b.Err != nil {
+				return
+			}
+		}
+	}()
+	return out
+}

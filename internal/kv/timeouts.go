@@ -1,0 +1,37 @@
+package kv
+
+import (
+	"context"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// The schedule on which a lease of atoll.LeaseTTL is renewed. Etcd derives from it
+// when to hedge a renewal and when to give up on a silent member.
+const (
+	RenewEvery   = atoll.LeaseTTL / 6
+	RenewTimeout = atoll.LeaseTTL / 3
+)
+
+const (
+	statusTimeout  = 2 * time.Second        // for one member to report its status
+	connectTimeout = 5 * time.Second        // for one attempt to connect; TCP repeats a lost SYN ever more slowly
+	retryPause     = 500 * time.Millisecond // between attempts to connect or to change the membership
+)
+
+func bound(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, atoll.RequestTimeout)
+}
+
+// sleep waits for d; an error if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) error {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

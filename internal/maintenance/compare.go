@@ -1,0 +1,236 @@
+package maintenance
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/stream"
+)
+
+// A catalog that was restored from a backup is older than what the nodes hold. Before
+// any medium is opened, the elected controller asks every node for all it has, finds in
+// the logs of the media how they were last, and enters that: owners' epochs go on above
+// all that were ever used, segments' numbers above all that are there, media that were
+// made since the backup get their records back, copysets the members that hold their
+// segments. Nothing is deleted on the way.
+
+// comparer does that, in as many tries as it takes.
+type comparer struct {
+	w     *Worker
+	began time.Time
+	said  string
+}
+
+// compareAtOnce is how many media are looked for at a time.
+const compareAtOnce = 8
+
+// run tries once; it is called every few seconds while the catalog is not compared.
+func (c *comparer) run(ctx context.Context) {
+	if c.began.IsZero() {
+		c.began = time.Now()
+	}
+	err := c.compare(ctx)
+	if err == nil || ctx.Err() != nil {
+		return
+	}
+	if text := err.Error(); text != c.said {
+		c.said = text
+		c.w.log.Warn("restored metadata not yet reconciled with the nodes; media stay closed until then", "err", err)
+	}
+}
+
+func (c *comparer) compare(ctx context.Context) error {
+	st := c.w.cat.State()
+	if err := c.gathered(st); err != nil {
+		return err
+	}
+	inv, err := c.list(ctx, st)
+	if err != nil {
+		return err
+	}
+	found, err := c.find(ctx, inv)
+	if err != nil {
+		return err
+	}
+	if err := c.record(ctx, st, inv, found); err != nil {
+		return err
+	}
+	if err := c.w.cat.EndCompare(ctx); err != nil {
+		return err
+	}
+	c.w.log.Info("restored metadata reconciled with the nodes", "backup", st.Restored.Taken, "media", len(found), "nodes", len(inv.nodes))
+	c.w.note(ctx, catalog.Event{Kind: "controller", Level: "warn",
+		Text: fmt.Sprintf("metadata restored from a backup of %s and brought up to date from the nodes: %d media", st.Restored.Taken.Format(time.DateTime), len(found))})
+	return nil
+}
+
+// gathered waits for the nodes. Every segment has copies on at least one node less than
+// asked for, so when fewer than that are missing, and have been for as long as makes a
+// node count as lost, the others hold everything.
+func (c *comparer) gathered(st *catalog.State) error {
+	var missing []atoll.NodeID
+	up := 0
+	for _, n := range st.Nodes {
+		if n.State == catalog.NodeRemoved {
+			continue
+		}
+		if n.Up && !n.Report.Silent {
+			up++
+		} else {
+			missing = append(missing, n.ID)
+		}
+	}
+	if len(missing) == 0 && up > 0 {
+		return nil
+	}
+	least := atoll.MaxCopies
+	for n := range st.Copies {
+		least = min(least, n)
+	}
+	if up > 0 && len(missing) < least-1 && time.Since(c.began) >= c.w.opts.RepairFrom {
+		return nil
+	}
+	slices.Sort(missing)
+	return fmt.Errorf("wait for nodes %v: %w", missing, atoll.ErrUnavailable)
+}
+
+// inventory is what the nodes hold.
+type inventory struct {
+	nodes map[atoll.NodeID]bool // that were listed
+	media map[atoll.MediumID][]stream.Copy
+	sets  map[atoll.CopysetID]map[atoll.NodeID]int
+}
+
+func (c *comparer) list(ctx context.Context, st *catalog.State) (*inventory, error) {
+	inv := &inventory{map[atoll.NodeID]bool{}, map[atoll.MediumID][]stream.Copy{}, map[atoll.CopysetID]map[atoll.NodeID]int{}}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	var errs []error
+	for _, n := range st.Nodes {
+		if n.State == catalog.NodeRemoved || !n.Up {
+			continue
+		}
+		wg.Go(func() {
+			segs, err := c.w.nodes.ListNode(ctx, n.ID, nil)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				errs = append(errs, err)
+				return
+			}
+			inv.nodes[n.ID] = true
+			for _, s := range segs {
+				inv.media[s.Seg.Medium] = append(inv.media[s.Seg.Medium], stream.Copy{Node: n.ID, SegmentInfo: s})
+				if inv.sets[s.Seg.Copyset] == nil {
+					inv.sets[s.Seg.Copyset] = map[atoll.NodeID]int{}
+				}
+				inv.sets[s.Seg.Copyset][n.ID]++
+			}
+		})
+	}
+	wg.Wait()
+	return inv, errors.Join(errs...)
+}
+
+// find looks for the newest state of all media, some at a time.
+func (c *comparer) find(ctx context.Context, inv *inventory) (map[atoll.MediumID]medium.Found, error) {
+	todo := make(chan atoll.MediumID, len(inv.media))
+	for id := range inv.media {
+		todo <- id
+	}
+	close(todo)
+	out := map[atoll.MediumID]medium.Found{}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	var errs []error
+	for range compareAtOnce {
+		wg.Go(func() {
+			for id := range todo {
+				f, err := c.findOne(ctx, id, inv.media[id])
+				mu.Lock()
+				if err != nil {
+					errs = append(errs, err)
+				} else {
+					out[id] = f
+				}
+				mu.Unlock()
+			}
+		})
+	}
+	wg.Wait()
+	return out, errors.Join(errs...)
+}
+
+func (c *comparer) findOne(ctx context.Context, id atoll.MediumID, copies []stream.Copy) (medium.Found, error) {
+	base := atoll.Ordinal(0)
+	rec, err := c.w.cat.Medium(ctx, id)
+	switch {
+	case err == nil:
+		base = rec.Base()
+	case !errors.Is(err, atoll.ErrNotExist):
+		return medium.Found{}, err
+	}
+	return medium.Find(ctx, c.w.nodes, id, base, copies)
+}
+
+// record enters what was found. It may be repeated.
+func (c *comparer) record(ctx context.Context, st *catalog.State, inv *inventory, found map[atoll.MediumID]medium.Found) error {
+	var noted []catalog.Copyset
+	for _, f := range found {
+		noted = append(noted, f.Sets...)
+	}
+	for _, set := range controller.FoundSets(st.Copysets, noted, inv.sets, func(id atoll.NodeID) bool { return inv.nodes[id] }) {
+		if err := c.w.cat.PutFoundCopyset(ctx, set); err != nil {
+			return err
+		}
+	}
+	// Parents go before their clones.
+	ids := slices.SortedFunc(maps.Keys(found), func(a, b atoll.MediumID) int {
+		return cmp.Or(cmp.Compare(lineage(found[a]), lineage(found[b])), cmp.Compare(a, b))
+	})
+	for _, id := range ids {
+		f := found[id]
+		if err := c.recordOne(ctx, st, inv, f); err != nil {
+			return fmt.Errorf("medium %v: %w", id, err)
+		}
+	}
+	return nil
+}
+
+func lineage(f medium.Found) int {
+	if f.Record == nil {
+		return 0
+	}
+	return len(f.Record.Ancestors)
+}
+
+func (c *comparer) recordOne(ctx context.Context, st *catalog.State, inv *inventory, f medium.Found) error {
+	id := f.Head.Medium
+	_, err := c.w.cat.Medium(ctx, id)
+	switch {
+	case err != nil && !errors.Is(err, atoll.ErrNotExist):
+		return err
+	case f.Record != nil && (err != nil || f.RecordRev > st.Restored.Rev):
+		rec, err := c.w.cat.PutFoundMedium(ctx, *f.Record)
+		if err != nil {
+			return err
+		}
+		c.w.log.Info("medium newer than the backup", "medium", id, "name", rec.Name)
+	case err != nil:
+		// Less than a second of it was written, and nothing says whose it was.
+		c.w.log.Warn("nodes hold segments of an unknown medium; keeping them", "medium", id, "copies", len(inv.media[id]))
+		return nil
+	}
+	f.Doubt(c.w.cat.State().Copysets, inv.media[id])
+	return c.w.cat.PutFoundHead(ctx, f.Head)
+}

@@ -1,0 +1,8 @@
+// Package maintenance is the periodic work that one server does for the whole cluster: it
+// empties the trash, runs schedules, reclaims the space of closed and deleted media, moves
+// media off busy servers, raises the format level, and reconciles a restored catalog with
+// the nodes.
+//
+// Every server runs a Worker, which acts while that server is the elected controller. Two
+// that believe to lead do no harm: every step is a transaction on what it was decided from.
+package maintenance

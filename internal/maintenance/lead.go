@@ -1,0 +1,87 @@
+package maintenance
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// leadEvery is how often the leader looks at the trash and the schedules.
+const leadEvery = 2 * time.Second
+
+// lead does what one server of the cluster does for all: it empties the trash
+// and makes the versions that schedules ask for. Two that believe to lead do no
+// harm: what each does is one transaction, or at worst a version too many.
+func (w *Worker) lead(ctx context.Context) {
+	t := time.NewTicker(leadEvery)
+	defer t.Stop()
+	var room Scarcity
+	var rewound time.Time
+	compare := &comparer{w: w}
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+		}
+		if err := catalog.CheckLevel(w.cat.State().Cluster, w.opts.Level); err != nil {
+			w.opts.Fail(err) // it was raised while this server was cut off
+			return
+		}
+		if !w.leads() {
+			w.noteTrash(nil)
+			room = Scarcity{}
+			continue
+		}
+		if w.cat.State().Restored != nil {
+			compare.run(ctx)
+			continue
+		}
+		pass, done := context.WithTimeout(ctx, time.Minute)
+		if err := w.raiseLevel(pass); err != nil && ctx.Err() == nil {
+			w.log.Warn("format level not raised", "err", err)
+		}
+		if err := w.opts.StepAuthorities(pass); err != nil && ctx.Err() == nil {
+			w.log.Warn("CA rotation step failed; retrying", "err", err)
+		}
+		if err := w.ExpireTrash(pass, time.Now(), &room); err != nil && ctx.Err() == nil {
+			w.log.Warn("trash purge failed", "err", err)
+		}
+		if time.Since(rewound) > rewindEvery && w.RewindSchedules(pass, time.Now()) == nil { // else in the next pass
+			rewound = time.Now()
+		}
+		if err := w.RunSchedules(pass, time.Now()); err != nil && ctx.Err() == nil {
+			w.log.Warn("scheduled versions not created; retrying in a minute", "err", err)
+		}
+		done()
+	}
+}
+
+// raiseLevel lets the cluster use what all of its servers know.
+func (w *Worker) raiseLevel(ctx context.Context) error {
+	st := w.cat.State()
+	to := catalog.LevelFor(st)
+	if to <= st.Cluster.Level {
+		return nil
+	}
+	if err := w.cat.RaiseLevel(ctx, to); err != nil {
+		return err
+	}
+	w.log.Info("format level raised; older releases can no longer be used", "level", to)
+	w.note(ctx, catalog.Event{Kind: "controller", Text: fmt.Sprintf("format level raised to %d; older releases can no longer be used", to)})
+	return nil
+}
+
+// noteTrash keeps what is in the trash for the metrics; nil: not known.
+func (w *Worker) noteTrash(all map[atoll.MediumID]catalog.Trash) {
+	var bytes int64
+	for _, t := range all {
+		bytes += t.Bytes
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.trash, w.mu.trashBytes, w.mu.trashKnown = int64(len(all)), bytes, all != nil
+}

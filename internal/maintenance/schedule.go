@@ -1,0 +1,153 @@
+package maintenance
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// PropMadeBy is the property of versions that names the rules of a schedule that wanted it.
+const PropMadeBy = "schedule"
+
+// due lists the rules whose last version is of an earlier period.
+func due(rules []settings.Rule, last map[string]time.Time, now time.Time) []settings.Rule {
+	return slices.DeleteFunc(slices.Clone(rules), func(r settings.Rule) bool {
+		return !last[r.Name].Before(r.Period(now))
+	})
+}
+
+// surplus lists the numbers of the versions that no rule keeps any more. They
+// are given in any order.
+func surplus(rules []settings.Rule, versions []*atollv1.Version) []uint64 {
+	versions = slices.Clone(versions)
+	slices.SortFunc(versions, func(a, b *atollv1.Version) int { return cmp.Compare(b.Number, a.Number) })
+	left := map[string]int{}
+	for _, r := range rules {
+		left[r.Name] = r.Keep
+	}
+	var out []uint64
+	for _, v := range versions {
+		by := v.Properties[PropMadeBy]
+		if by == "" {
+			continue
+		}
+		kept := false
+		for name := range strings.SplitSeq(by, ",") {
+			if left[name] > 0 {
+				left[name]--
+				kept = true
+			}
+		}
+		if !kept && !v.Protected {
+			out = append(out, v.Number)
+		}
+	}
+	return out
+}
+
+// RunSchedules makes and removes the versions that schedules want at a time.
+func (w *Worker) RunSchedules(ctx context.Context, now time.Time) error {
+	all, err := w.cat.Schedules(ctx)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, s := range all {
+		if ctx.Err() != nil {
+			break
+		}
+		if err := w.runSchedule(ctx, s, now); err != nil {
+			errs = append(errs, fmt.Errorf("schedule of medium %v: %w", s.Medium, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// rewindEvery is how often schedules are looked at for times that have not come yet.
+const rewindEvery = 10 * time.Minute
+
+// RewindSchedules takes back what a clock that was ahead has noted. Else there would be no
+// version until that time has really come.
+func (w *Worker) RewindSchedules(ctx context.Context, now time.Time) error {
+	all, err := w.cat.Schedules(ctx)
+	for _, s := range all {
+		back := map[string]time.Time{}
+		for name, last := range s.Last {
+			if last.Sub(now) > rewindEvery {
+				back[name] = now
+			}
+		}
+		if len(back) > 0 || s.NotBefore.Sub(now) > rewindEvery {
+			_, failed := w.cat.NoteSchedule(ctx, s, back, time.Time{})
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
+}
+
+// runSchedule does what one schedule wants. What was due is noted before it is
+// done, so that a volume that cannot be reached is not tried every moment; it is
+// tried again in the next period, or after retrySchedule.
+func (w *Worker) runSchedule(ctx context.Context, s catalog.Schedule, now time.Time) error {
+	rules, err := settings.ParseSchedule(s.Spec)
+	if err != nil {
+		return err
+	}
+	want := due(rules, s.Last, now)
+	if len(want) == 0 || now.Before(s.NotBefore) {
+		return nil
+	}
+	m, err := w.cat.Medium(ctx, s.Medium)
+	if errors.Is(err, atoll.ErrNotExist) || err == nil && m.State != catalog.MediumLive && m.State != catalog.MediumTrashed {
+		return w.cat.SetSchedule(ctx, s.Medium, "")
+	}
+	if err != nil || m.State == catalog.MediumTrashed {
+		return err
+	}
+	if s, err = w.cat.NoteSchedule(ctx, s, nil, now.Add(retrySchedule)); err != nil {
+		return err // another leader does it
+	}
+	names := make([]string, len(want))
+	done := map[string]time.Time{}
+	for i, r := range want {
+		names[i], done[r.Name] = r.Name, now
+	}
+	_, err = w.opts.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{
+		Media: []string{m.Name}, Memo: "by schedule", Properties: map[string]string{PropMadeBy: strings.Join(names, ",")},
+	})
+	if err != nil {
+		return err
+	}
+	if _, err := w.cat.NoteSchedule(ctx, s, done, time.Time{}); err != nil {
+		return err
+	}
+	return w.thin(ctx, m, rules)
+}
+
+// retrySchedule is how long a version that could not be made is not tried again.
+const retrySchedule = time.Minute
+
+// thin deletes the versions that a schedule does not keep any more.
+func (w *Worker) thin(ctx context.Context, m catalog.Medium, rules []settings.Rule) error {
+	list, err := w.opts.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: m.Name})
+	if err != nil {
+		return err
+	}
+	for _, n := range surplus(rules, list.Versions) {
+		_, err := w.opts.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: m.Name + "@" + strconv.FormatUint(n, 10)})
+		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,126 @@
+package maintenance
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/host"
+)
+
+// scarce is the part of the raw space in use from which the trash is emptied before
+// its time, and scarceFor how long that must last. Writers are held below it as long
+// as compaction can give room back, so above it only the trash can. What nodes report
+// lags behind deletions, and a burst of writes holds room for a moment that it does
+// not need.
+const (
+	scarce    = 0.94
+	scarceFor = 10 * time.Second
+)
+
+// Scarcity remembers since when room is scarce while nothing is being deleted that
+// would give some back, and what of the trash is past its time.
+type Scarcity struct {
+	since time.Time
+	late  host.Overdue[atoll.MediumID]
+}
+
+// lasts notes what is seen now and reports whether the trash must give room back.
+func (c *Scarcity) lasts(now time.Time, used float64, deleting bool) bool {
+	switch {
+	case used < scarce || deleting:
+		c.since = time.Time{}
+	case c.since.IsZero():
+		c.since = now
+	}
+	return !c.since.IsZero() && now.Sub(c.since) >= scarceFor
+}
+
+// toPurge decides what of the trash goes now: what is past its time, or else, when
+// something must go early, the oldest.
+func (c *Scarcity) toPurge(all map[atoll.MediumID]catalog.Trash, now time.Time, early bool) []atoll.MediumID {
+	kept := make(map[atoll.MediumID]host.Span, len(all))
+	var oldest atoll.MediumID
+	for id, t := range all {
+		kept[id] = host.Span{From: t.Removed, Until: t.Expires}
+		if oldest == 0 || t.Removed.Before(all[oldest].Removed) {
+			oldest = id
+		}
+	}
+	purge := c.late.Pick(kept, now)
+	if len(purge) == 0 && oldest != 0 && early {
+		purge = append(purge, oldest)
+	}
+	return purge
+}
+
+// ExpireTrash purges what is past its time, and the oldest when room is scarce:
+// one at a time, since the room comes back only after its deletion.
+func (w *Worker) ExpireTrash(ctx context.Context, now time.Time, c *Scarcity) error {
+	all, err := w.cat.TrashNotes(ctx)
+	if err != nil {
+		return err
+	}
+	w.noteTrash(all)
+	used, deleting := w.used(), false
+	if used >= scarce && len(all) > 0 {
+		if deleting, err = w.deleting(ctx); err != nil {
+			return err
+		}
+	}
+	early := c.lasts(now, used, deleting)
+	var errs []error
+	for _, id := range c.toPurge(all, now, early) {
+		m, err := w.cat.PurgeMedium(ctx, id)
+		if err != nil {
+			if !errors.Is(err, atoll.ErrNotExist) {
+				errs = append(errs, err)
+			}
+			continue
+		}
+		if expires := all[id].Expires; expires.After(now) {
+			c.since = time.Time{} // what is deleted now gives room back
+			w.log.Warn("medium purged from the trash early: the cluster is nearly full", "medium", id, "name", m.Name, "expires", expires, "used", used)
+		} else {
+			w.log.Info("medium purged from the trash", "medium", id, "name", m.Name, "expires", expires)
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// deleting reports whether the deletion of some medium is under way, so that room
+// comes back by itself. Those that only wait for their clones do not count.
+func (w *Worker) deleting(ctx context.Context) (bool, error) {
+	list, err := w.cat.Deleting(ctx, 0, 1000)
+	if err != nil {
+		return false, err
+	}
+	for _, m := range list {
+		if m.State == catalog.MediumDeleting {
+			return true, nil
+		}
+		pins, err := w.cat.Pins(ctx, m.ID)
+		if err != nil || len(pins) == 0 {
+			return len(pins) == 0, err
+		}
+	}
+	return false, nil
+}
+
+// used is the part of the raw space of all nodes that is in use, 0 to 1, on a scale
+// on which writes are refused at the high-water mark: small disks keep more free.
+func (w *Worker) used() float64 {
+	var usable, taken int64
+	for _, n := range w.cat.State().Nodes {
+		if n.Up && n.State != catalog.NodeRemoved {
+			usable += n.Report.Total - atoll.ReservesFor(n.Report.Total).Users
+			taken += n.Report.Total - n.Report.Free
+		}
+	}
+	if usable == 0 {
+		return 0
+	}
+	return min(atoll.HighWaterPercent/100.*float64(taken)/float64(usable), 1)
+}

@@ -1,0 +1,115 @@
+package maintenance
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/controller"
+)
+
+// Servers tell each other how much the media have to do that they have open, and by that it
+// is decided which server opens a medium that nobody has (controller.Place), and whether a
+// busy one is to give one up. One medium at a time, after a while of being too busy, and
+// with long rests, so that nothing goes back and forth.
+
+const (
+	// ShedEvery is how often the leader looks, and ShedAfter how often in a row a server
+	// must have too much to do. After a move shedRest is waited, and shedAgain before the
+	// same medium may move again.
+	ShedEvery = 30 * time.Second
+	ShedAfter = 3
+	shedRest  = 5 * time.Minute
+	shedAgain = time.Hour
+)
+
+// Shedder has busy servers give media up, while this one leads.
+type Shedder struct {
+	w     *Worker
+	busy  atoll.UUID // who has had too much to do
+	looks int        // for so many looks
+	rest  time.Time
+	moved map[string]time.Time // when a medium was moved, or could not be
+}
+
+// NewShedder returns a shedder that has moved nothing.
+func NewShedder(w *Worker) *Shedder { return &Shedder{w: w, moved: map[string]time.Time{}} }
+
+// shed runs a shedder.
+func (w *Worker) shed(ctx context.Context) {
+	tick := time.NewTicker(ShedEvery)
+	defer tick.Stop()
+	h := NewShedder(w)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-w.stopping:
+			return
+		case <-tick.C:
+		}
+		if !w.leads() {
+			h.looks = 0
+			continue
+		}
+		if err := h.Look(ctx, time.Now()); err != nil && ctx.Err() == nil {
+			w.log.Warn("load balancing could not hand over a busy server's media", "err", err)
+		}
+	}
+}
+
+// Look moves a medium if it is time.
+func (h *Shedder) Look(ctx context.Context, now time.Time) error {
+	from, to, uneven := controller.Uneven(h.w.cat.State())
+	if !uneven || from.ID != h.busy {
+		h.busy, h.looks = from.ID, 0
+	}
+	if !uneven || now.Before(h.rest) {
+		return nil
+	}
+	if h.looks++; h.looks < ShedAfter {
+		return nil
+	}
+	h.looks = 0
+	c, err := h.w.opts.Client(from)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(api.Forwarding(ctx), time.Minute)
+	defer cancel()
+	load, err := c.Members.GetLoad(ctx, connect.NewRequest(&atollv1.GetLoadRequest{}))
+	if err != nil {
+		return err
+	}
+	var media []string
+	var work []int64
+	for _, m := range load.Msg.Media {
+		if now.Sub(h.moved[m.Name]) >= shedAgain {
+			media, work = append(media, m.Name), append(work, m.Work)
+		}
+	}
+	i := controller.Lighter(from.Duty.Work, to.Duty.Work, work)
+	if i < 0 {
+		return nil
+	}
+	for name, at := range h.moved {
+		if now.Sub(at) >= shedAgain {
+			delete(h.moved, name)
+		}
+	}
+	h.moved[media[i]] = now
+	_, err = c.Volumes.MoveVolume(ctx, connect.NewRequest(&atollv1.MoveVolumeRequest{Name: media[i], To: to.ID.String()}))
+	if errors.Is(err, atoll.ErrBusy) {
+		return nil // it is mounted or the like; another may go next time
+	}
+	if err == nil {
+		h.rest = now.Add(shedRest)
+		h.w.log.Info("medium handed over from a busy server", "name", media[i], "from", from.Host, "to", to.Host, "work", work[i])
+	}
+	return err
+}

@@ -1,0 +1,76 @@
+package mediaset
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/stream"
+)
+
+// NewDefect describes a defect of rec with the first line of detail.
+func NewDefect(rec catalog.Medium, detail string) catalog.Defect {
+	detail, _, _ = strings.Cut(detail, "\n")
+	return catalog.Defect{Name: rec.Name, Removed: rec.State != catalog.MediumLive, Detail: detail}
+}
+
+// noteDoubt takes in whether an attempt to open a medium ended in doubt; nil if it did not.
+func (v *Set) noteDoubt(rec catalog.Medium, doubt *stream.DoubtError) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	key := catalog.DefectKey{Medium: rec.ID, Code: catalog.DefectInDoubt}
+	if doubt == nil {
+		delete(v.mu.doubts, key)
+		return
+	}
+	if v.mu.doubts == nil {
+		v.mu.doubts = map[catalog.DefectKey]catalog.Defect{}
+	}
+	d := NewDefect(rec, "")
+	d.Forcible = doubt.Forcible
+	v.mu.doubts[key] = d
+}
+
+// UnrecordedDoubts returns the doubts that the catalog may not have yet.
+func (v *Set) UnrecordedDoubts() map[catalog.DefectKey]catalog.Defect {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return maps.Clone(v.mu.doubts)
+}
+
+// RecordDoubts moves the doubts about media into the catalog, in at most limit writes.
+func (v *Set) RecordDoubts(ctx context.Context, limit int) error {
+	writes := 0
+	for key, d := range v.UnrecordedDoubts() {
+		if have, known := v.cat.State().Defects[key]; !known || have.Forcible != d.Forcible {
+			if writes++; writes > limit {
+				return nil
+			}
+			if err := v.cat.SetDefect(ctx, key, d); err != nil && !errors.Is(err, atoll.ErrTooLarge) {
+				return err
+			}
+		}
+		v.mu.Lock()
+		delete(v.mu.doubts, key)
+		v.mu.Unlock()
+	}
+	return nil
+}
+
+// RecordIncomplete records that a medium which nobody has open lacks replicas, so that the
+// leader completes it when it can.
+func RecordIncomplete(ctx context.Context, cat *catalog.Catalog, sess *catalog.Session, log *slog.Logger, rec catalog.Medium) {
+	key := catalog.DefectKey{Medium: rec.ID, Code: catalog.DefectIncomplete}
+	if _, known := cat.State().Defects[key]; known || !sess.Valid() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
+	if err := cat.SetDefect(ctx, key, NewDefect(rec, "")); err != nil {
+		log.Warn("missing replicas not recorded; the next open completes them", "medium", rec.ID, "err", err)
+	}
+}

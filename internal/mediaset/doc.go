@@ -1,0 +1,17 @@
+// Package mediaset holds the media that are open at one server, which is their primary.
+//
+// A Set opens a medium on demand, shares it among its users as a Handle, and closes it when
+// it is idle, has failed or is handed over. A file system or database is opened inside its
+// volume (kinds.go) and used through a Stay. A version is read at any server, without being
+// the primary (views.go). Quotas and rate limits are enforced here.
+//
+// Rules:
+//
+//   - A medium in use is not closed for a rename, a removal or a replacement. One in the
+//     trash is opened only for a check or to reclaim its space.
+//   - An import is the only user of its volume and ends whole or not at all, also by
+//     silence, a crash, or the loss of the lease (imports.go).
+//   - Set's mutex is held for memory work only.
+//
+// The package neither authorizes nor forwards: callers do that first.
+package mediaset

@@ -1,0 +1,248 @@
+package mediaset
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/stream"
+)
+
+// A medium that fails while it is open is closed and opened again. Until it has opened,
+// here or at another server, it is listed as down; so is one whose writes make no progress.
+
+const (
+	// superviseEvery is how often open media are looked at.
+	superviseEvery = time.Second
+	// stalledAfter is how long acknowledged writes may wait without progress before the
+	// medium counts as down.
+	stalledAfter = 5 * time.Second
+	// reopenEvery is the time between tries to open a medium that is down.
+	reopenEvery = 5 * time.Second
+	// reopenRarely is added to that while nodes are down: a try is then slow, likely to
+	// fail, and keeps the medium from being removed meanwhile.
+	reopenRarely = time.Minute
+)
+
+// mediumFailure says why a medium is down.
+type mediumFailure struct {
+	name  string
+	kind  catalog.MediumKind
+	err   error
+	retry time.Time // when to open it again; zero while it is open and stalled
+}
+
+// failureLog has the media that are down at this server.
+type failureLog struct {
+	mu   sync.Mutex
+	down map[atoll.MediumID]mediumFailure
+}
+
+func (l *failureLog) set(rec catalog.Medium, err error, retry time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.down == nil {
+		l.down = map[atoll.MediumID]mediumFailure{}
+	}
+	l.down[rec.ID] = mediumFailure{rec.Name, rec.Kind, err, retry}
+}
+
+func (l *failureLog) clear(id atoll.MediumID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.down, id)
+}
+
+// clearStalled forgets a medium only if it is listed as stalled.
+func (l *failureLog) clearStalled(id atoll.MediumID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.down[id].retry.IsZero() {
+		delete(l.down, id)
+	}
+}
+
+func (l *failureLog) all() map[atoll.MediumID]mediumFailure {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return maps.Clone(l.down)
+}
+
+// MediaProblems lists the media that are down at this server, by name. It does not wait.
+func (v *Set) MediaProblems() []catalog.Problem {
+	var list []catalog.Problem
+	for _, f := range v.failures.all() {
+		p := catalog.Problem{
+			Code: "medium-failed", Severity: catalog.SeverityCritical, Object: f.name, Private: true,
+			Text: fmt.Sprintf("%s %q cannot be used: %v", KindName(f.kind), f.name, f.err),
+			Fix:  fmt.Sprintf("the server keeps trying to open it; if all nodes are up (atoll node ls), run: atoll check %s", f.name),
+		}
+		if f.retry.IsZero() {
+			p.Code, p.Text = "medium-stalled", fmt.Sprintf("%s %q cannot be written: %v", KindName(f.kind), f.name, f.err)
+			p.Fix = "start the nodes that are down or free some space (atoll node ls); writes then resume automatically"
+		}
+		list = append(list, p)
+	}
+	slices.SortFunc(list, func(a, b catalog.Problem) int { return cmp.Compare(a.Object, b.Object) })
+	return list
+}
+
+// failure returns why an open medium has to be opened again, or nil.
+func (o *Handle) failure() error { return cmp.Or(o.storeFailure(), o.Inside.Err()) }
+
+// storeFailure is failure without what lies in the volume, which is watched on its own.
+func (o *Handle) storeFailure() error { return cmp.Or(o.Medium.Err(), o.Volume.Err()) }
+
+// mustStayOpen reports whether closing an idle medium now could lose acknowledged writes.
+func (o *Handle) mustStayOpen() bool {
+	if !o.Usable() || !o.Medium.Valid() {
+		return false
+	}
+	waiting, _ := o.Volume.Backlog()
+	return waiting || !o.Medium.Serves()
+}
+
+// patience returns medium.Options.Patient. A file system waits out a loss of quorum, but
+// not the server's stop: one failed write would end its mounts, and with them what
+// programs have written and not synced.
+func (v *Set) patience(rec catalog.Medium) func() bool {
+	if rec.Kind != catalog.KindFS {
+		return nil
+	}
+	return func() bool {
+		select {
+		case <-v.stopping:
+			return false
+		default:
+			return true
+		}
+	}
+}
+
+// noteOpen records how opening a medium ended. That it is gone, has another primary or
+// needs an operator's word (see doubt) is no failure of this server.
+func (v *Set) noteOpen(rec catalog.Medium, err error) {
+	var doubt *stream.DoubtError
+	harmless := slices.ContainsFunc([]error{atoll.ErrNotExist, atoll.ErrBusy, atoll.ErrFenced, atoll.ErrClosed}, func(kind error) bool { return errors.Is(err, kind) })
+	if err == nil || harmless || errors.As(err, &doubt) || rec.State != catalog.MediumLive || v.opening.Err() != nil {
+		v.failures.clear(rec.ID)
+		return
+	}
+	v.failures.set(rec, err, time.Now().Add(reopenEvery))
+}
+
+// NoteEnd records whether a medium is being closed because it has failed.
+func (v *Set) NoteEnd(o *Handle) {
+	if err := o.failure(); err != nil && o.Medium.Valid() {
+		v.failures.set(o.Medium.Info(), err, time.Now())
+		return
+	}
+	v.failures.clearStalled(o.ID)
+}
+
+// supervise closes media that have failed, notes those that are stalled, and opens those
+// that are down, until ctx ends.
+func (v *Set) supervise(ctx context.Context) {
+	tick := time.NewTicker(superviseEvery)
+	defer tick.Stop()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	reopening := make(chan struct{}, 1)
+	var backlogs map[*Handle]backlog
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		backlogs = v.inspect(backlogs, time.Now())
+		if down := v.failures.all(); len(down) > 0 && len(reopening) == 0 {
+			reopening <- struct{}{}
+			wg.Go(func() {
+				defer func() { <-reopening }()
+				for id, f := range down {
+					v.reopen(ctx, id, f)
+				}
+			})
+		}
+	}
+}
+
+// backlog is how far a volume had got with its writes, and since when.
+type backlog struct {
+	progress uint64
+	since    time.Time
+}
+
+// inspect looks at each open medium once. It takes the backlogs of the last call and
+// returns the present ones.
+func (v *Set) inspect(before map[*Handle]backlog, now time.Time) map[*Handle]backlog {
+	backlogs := map[*Handle]backlog{}
+	for _, o := range v.Handles() {
+		if !o.Usable() {
+			continue
+		}
+		if err := o.storeFailure(); err != nil {
+			v.log.Warn("medium failed; reopening", "medium", o.ID, "name", o.Name, "err", err)
+			v.Drop(o)
+			continue
+		}
+		waiting, progress := o.Volume.Backlog()
+		b, known := before[o]
+		if !known || b.progress != progress {
+			b = backlog{progress, now}
+		}
+		if waiting {
+			backlogs[o] = b
+		}
+		if waiting && now.Sub(b.since) >= stalledAfter {
+			v.failures.set(o.Medium.Info(), errStalled, time.Time{})
+		} else if known {
+			v.failures.clearStalled(o.ID)
+		}
+	}
+	return backlogs
+}
+
+var errStalled = errors.New("its writes do not reach the nodes")
+
+// reopen finds out whether a medium is still down.
+func (v *Set) reopen(ctx context.Context, id atoll.MediumID, f mediumFailure) {
+	if f.retry.IsZero() && !v.Has(id) {
+		v.failures.clearStalled(id)
+	}
+	due := f.retry
+	for _, n := range v.cat.State().Nodes {
+		if n.State == catalog.NodeActive && !n.Up {
+			due = f.retry.Add(reopenRarely)
+		}
+	}
+	if f.retry.IsZero() || time.Now().Before(due) {
+		return
+	}
+	rec, err := v.cat.Medium(ctx, id)
+	if errors.Is(err, atoll.ErrNotExist) || err == nil && rec.State != catalog.MediumLive {
+		v.failures.clear(id)
+		return
+	}
+	if err != nil {
+		return
+	}
+	switch other, err := v.PrimaryOf(ctx, id); {
+	case err != nil:
+	case other != nil:
+		v.failures.clear(id)
+	case v.Has(id):
+	default:
+		if o, err := v.Acquire(ctx, rec); err == nil { // which notes the outcome
+			v.Put(o)
+		}
+	}
+}

@@ -1,0 +1,79 @@
+package mediaset
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// propImportLock is set while a MiMei import replaces a medium's working state. It is in the
+// record so that it outlives the primary. Its value is the medium's name: MiMei finds media by
+// name and could not unlock a renamed one.
+const propImportLock = settings.ImportLock
+
+// Visit opens NAME, or NAME@VERSION to read, of a medium of the kind. It returns ErrBusy
+// for a working state that an import has locked. Leave it when it is not needed any more.
+func (v *Set) Visit(ctx context.Context, kind catalog.MediumKind, name string) (*Stay, error) {
+	medium, version, _ := SplitName(name)
+	rec, err := v.FindAny(ctx, medium)
+	if err == nil {
+		err = RequireKind(rec, kind)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s, err := v.VisitRecord(ctx, rec, version)
+	if err == nil {
+		err = s.LeaveIfLocked()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// LeaveIfLocked ends a stay that has just begun, and returns ErrBusy, if an import has locked the
+// working state. A stay that began before the lock was set ends with its tenant.
+func (s *Stay) LeaveIfLocked() error {
+	if s.Open == nil || !s.Open.importLocked() {
+		return nil
+	}
+	s.Leave()
+	return api.WithHint(fmt.Errorf("%s has an import in progress: %w", Called(s.Rec), atoll.ErrBusy), "retry when the import has ended; versions can be read meanwhile")
+}
+
+// importLocked reports whether an import has locked the working state.
+func (o *Handle) importLocked() bool {
+	rec := o.Medium.Info()
+	return propImportLock.Of(rec) == rec.Name
+}
+
+// AnyImportLocked reports whether a medium that is open here is locked.
+func (v *Set) AnyImportLocked() bool {
+	return slices.ContainsFunc(v.Handles(), func(o *Handle) bool { return o.Usable() && o.importLocked() })
+}
+
+// LockForImport sets or clears the import lock of a working state. Setting it ends every
+// stay, s among them.
+func (v *Set) LockForImport(ctx context.Context, s *Stay, on bool) error {
+	holder := ""
+	if on {
+		holder = s.Rec.Name
+	}
+	err := s.Open.Medium.Update(ctx, func(rec *catalog.Medium) { propImportLock.Set(rec, holder) })
+	if err != nil || !on {
+		return err
+	}
+	// Closing stores all that was acknowledged and ends every stay. It must finish
+	// even if the importing client leaves.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), CloseTimeout)
+	defer cancel()
+	err = s.Open.Inside.replace(ctx, func(context.Context) error { return nil })
+	v.tellDatabases() // a reopened one does not know that its quota is used up
+	return err
+}

@@ -1,0 +1,103 @@
+package mediaset
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// A medium that is open can be moved to another server: the owner closes it and writes the
+// heir into its head by one change, and the heir opens it at once. Clients of NBD
+// (follow.go) and of Redis wait meanwhile, wherever they are connected, and go on.
+//
+// What else uses a medium (a mount, a session of MiMei, a check that runs) would see it
+// closed. So it is waited for, and if it stays, the move is refused or forced.
+
+// moveWait is how long a move waits for calls that use the medium.
+const moveWait = 3 * time.Second
+
+// HandOver closes a medium, if it is open, for an heir. Those who follow it find it there.
+func (v *Set) HandOver(ctx context.Context, rec catalog.Medium, heir atoll.UUID, force bool) error {
+	v.mu.Lock()
+	o := v.mu.open[rec.ID]
+	v.mu.Unlock()
+	if o == nil {
+		v.awaitLeft(ctx, rec.ID)
+		return nil
+	}
+	select {
+	case <-o.ready:
+	case <-ctx.Done():
+		return fmt.Errorf("wait until it is open: %w", atoll.ErrTimeout)
+	}
+	if !o.Usable() {
+		return nil
+	}
+	if err := v.leaveQuietly(ctx, o, force, func() {}); err != nil {
+		return err
+	}
+	if err := o.Volume.Checkpoint(ctx); err != nil { // so that little is left to do while clients wait
+		return err
+	}
+	err := v.leaveQuietly(ctx, o, force, func() {
+		o.heir = heir
+		v.remove(o)
+	})
+	if err != nil {
+		return err
+	}
+	return v.end(o)
+}
+
+// leaveQuietly runs fn, with v.mu held, when nobody uses a medium but those who follow it.
+func (v *Set) leaveQuietly(ctx context.Context, o *Handle, force bool, fn func()) error {
+	limit := time.Now().Add(moveWait)
+	for {
+		v.mu.Lock()
+		if o.leave != nil {
+			o.leave()
+		}
+		open, importing := v.mu.open[o.ID] == o, o.staging != nil
+		busy := importing || o.refs > o.users+o.guests && !force
+		if open && !busy {
+			fn()
+		}
+		v.mu.Unlock()
+		switch {
+		case !open:
+			return fmt.Errorf("it is being closed: %w", atoll.ErrBusy)
+		case !busy:
+			return nil
+		case importing:
+			return api.WithHint(fmt.Errorf("it has an import in progress: %w", atoll.ErrBusy), "wait until the import has finished")
+		case time.Now().After(limit):
+			return v.usedBy(o)
+		}
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-ctx.Done():
+			return v.usedBy(o)
+		}
+	}
+}
+
+// usedBy says what keeps a medium from moving.
+func (v *Set) usedBy(o *Handle) error {
+	if dirs := v.mountsOf(o.ID, o.Name); len(dirs) > 0 {
+		return api.WithHint(fmt.Errorf("it is mounted on %s: %w", strings.Join(dirs, ", "), atoll.ErrBusy),
+			"unmount it first, or pass --force: open files then return errors, and the mounts reconnect automatically")
+	}
+	return api.WithHint(fmt.Errorf("it is in use by a check, a task, a MiMei session or similar: %w", atoll.ErrBusy), "retry later, or pass --force to disconnect it")
+}
+
+// Follow counts a user of a medium that finds it wherever it moves.
+func (v *Set) Follow(o *Handle, n int) {
+	v.mu.Lock()
+	o.guests += n
+	v.mu.Unlock()
+}

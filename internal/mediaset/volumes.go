@@ -1,0 +1,611 @@
+package mediaset
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/settings"
+	"github.com/atollstore/atoll/internal/stream"
+)
+
+const (
+	// IdleClose is how long a volume stays open without users.
+	IdleClose = 30 * time.Second
+	// OpenTimeout bounds opening a volume: another owner's lease, recovery and
+	// replay.
+	OpenTimeout = 30 * time.Second
+	// CloseTimeout bounds the checkpoint of a volume at its end, and StopTimeout
+	// that of all when the server stops. What is not done by then is left to the
+	// recovery of the next open.
+	CloseTimeout = 30 * time.Second
+	StopTimeout  = 6 * time.Second
+)
+
+// Handle is a medium that this process owns, with its volume. ready is closed
+// when opening has ended, in err or with medium, vol, dev and inside set.
+type Handle struct {
+	ID     atoll.MediumID
+	Name   string
+	ready  chan struct{}
+	Ended  chan struct{} // closed when it is closed for good
+	err    error
+	Medium *medium.Medium
+	Volume *volume.Volume
+	Raw    *Device       // vol as gateways see it
+	Dev    nbd.Device    // raw with its limits
+	Limits *qos.Throttle // of dev
+	room   *allowance    // of what lies in vol, and of dev
+	Inside Inside        // what lies in vol
+	Work   atomic.Int64  // about requests a second lately (weigh)
+	done   atomic.Int64  // of them, when they were last counted
+
+	attached *attachments
+
+	// Guarded by Set.mu.
+	refs    int
+	users   int        // of refs, those of gateways
+	idle    time.Time  // since when refs is 0
+	staging *Staging   // an import is under way: only it may use the volume
+	leave   func()     // has the tender end its visit, nil when it has none
+	guests  int        // of refs, those besides users that find the medium wherever it is
+	unused  bool       // it is closed because nobody has used it for long
+	heir    atoll.UUID // of the process that is to own it next, when it is closed
+}
+
+// Set opens volumes on demand, shares them among users, and closes idle
+// ones. Gateways reach it through route.Router.
+type Set struct {
+	opts          Options
+	cat           *catalog.Catalog
+	nodes         *stream.Nodes
+	session       func() *catalog.Session
+	note          func(context.Context, catalog.Event)
+	stopping      <-chan struct{}
+	log           *slog.Logger
+	ops           *opTimes
+	volumeMetrics *volume.Metrics
+
+	// Set by the gateways once they serve.
+	gateway atomic.Pointer[nbd.Server]
+	mounts  atomic.Pointer[MountLister]
+
+	Cache *volume.Cache
+	pool  *volume.Pool
+	space *clusterSpace
+	// databases and files are what these and file systems use together.
+	databases *db.Memory
+	files     *fs.Memory
+	sweep     time.Duration // between tries to complete short copies
+	wg        sync.WaitGroup
+
+	opening context.Context // ends when the set closes
+	closing context.Context // ends StopTimeout later
+	noOpen  context.CancelFunc
+	noClose context.CancelFunc
+
+	mu struct {
+		sync.Mutex
+		session *catalog.Session
+		turned  chan struct{} // closed when another session is set
+		open    map[atoll.MediumID]*Handle
+		ending  map[atoll.MediumID]*Handle // not open any more, and not closed yet
+		devices map[nbd.Device]*Handle
+		views   map[viewKey]*openView
+		viewed  map[nbd.Device]*openView
+		forced  map[atoll.MediumID]bool              // to be opened on an operator's word
+		doubts  map[catalog.DefectKey]catalog.Defect // not yet recorded in the catalog
+		closed  bool
+		wanted  []func() // see onWanted
+	}
+
+	failures failureLog
+}
+
+// New returns an empty set, and registers its metrics.
+func New(o Options) *Set {
+	v := &Set{opts: o, Cache: volume.CacheFrom(o.Memory), databases: db.MemoryFrom(o.Memory), sweep: 10 * time.Second}
+	v.cat, v.nodes, v.session, v.note, v.stopping, v.log = o.Catalog, o.Nodes, o.Session, o.Note, o.Stopping, o.Log
+	v.ops, v.volumeMetrics = newOpTimes(o.Registry), volume.NewMetrics(o.Registry)
+	v.files = fs.MemoryFrom(o.Memory)
+	v.space = newClusterSpace(o.Catalog, o.Session)
+	v.pool = volume.NewPool(v.space)
+	if o.Demo {
+		v.sweep = time.Second
+	}
+	v.opening, v.noOpen = context.WithCancel(context.Background())
+	v.closing, v.noClose = context.WithCancel(context.Background())
+	v.mu.session, v.mu.turned = o.Session(), make(chan struct{})
+	v.mu.open = map[atoll.MediumID]*Handle{}
+	v.mu.ending = map[atoll.MediumID]*Handle{}
+	v.mu.devices = map[nbd.Device]*Handle{}
+	v.mu.views = map[viewKey]*openView{}
+	v.mu.viewed = map[nbd.Device]*openView{}
+	volume.RegisterCache(o.Registry, v.Cache)
+	o.Registry.MustRegister(mediaCollector{v})
+	return v
+}
+
+// MediumOptions are the medium's options under the current session.
+func (v *Set) MediumOptions() medium.Options {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return medium.Options{Catalog: v.cat, Nodes: v.nodes, Session: v.mu.session, Next: v.nextSession, Log: v.log,
+		Metrics: v.opts.MediumMetrics, Streams: v.opts.StreamMetrics, Sweep: v.sweep}
+}
+
+// SetSession has media opened, and those that are open go on, under another session.
+func (v *Set) SetSession(sess *catalog.Session) {
+	v.mu.Lock()
+	v.mu.session = sess
+	close(v.mu.turned)
+	v.mu.turned = make(chan struct{})
+	v.mu.Unlock()
+}
+
+// nextSession waits for the session that follows a lost one.
+func (v *Set) nextSession(ctx context.Context, lost *catalog.Session) (*catalog.Session, error) {
+	for {
+		v.mu.Lock()
+		sess, turned := v.mu.session, v.mu.turned
+		v.mu.Unlock()
+		if sess != lost && !sess.Ended() {
+			return sess, nil
+		}
+		select {
+		case <-turned:
+		case <-ctx.Done():
+			return nil, fmt.Errorf("wait for another session: %w", atoll.ErrTimeout)
+		}
+	}
+}
+
+// Find returns the record of a volume by name, and refuses media of other kinds.
+func (v *Set) Find(ctx context.Context, name string) (catalog.Medium, error) {
+	rec, err := v.FindAny(ctx, name)
+	if err == nil && rec.Kind != catalog.KindVolume {
+		return rec, fmt.Errorf("%q is not a volume but a %s: %w", name, KindName(rec.Kind), atoll.ErrInvalid)
+	}
+	return rec, err
+}
+
+// FindAny returns the record of a medium of any kind by name.
+func (v *Set) FindAny(ctx context.Context, name string) (catalog.Medium, error) {
+	rec, err := v.cat.MediumByName(ctx, name)
+	if errors.Is(err, atoll.ErrNotExist) {
+		if e, derr := v.cat.Entry(ctx, name); derr == nil && e.Dir != nil {
+			return rec, fmt.Errorf("%q is not a volume but a directory: %w", name, atoll.ErrInvalid)
+		}
+	}
+	if errors.Is(err, atoll.ErrNotExist) {
+		return rec, api.WithHint(fmt.Errorf("volume %q: %w", name, atoll.ErrNotExist), `"atoll volume ls" lists the volumes, "atoll volume trash ls" the removed ones`)
+	}
+	if err != nil {
+		return rec, fmt.Errorf("volume %q: %w", name, err)
+	}
+	return rec, nil
+}
+
+// Has reports whether a volume is open here, or being opened.
+func (v *Set) Has(id atoll.MediumID) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.mu.open[id] != nil
+}
+
+// Owns reports whether a volume is open here. One that only waits for another
+// owner's end is not.
+func (v *Set) Owns(id atoll.MediumID) bool {
+	v.mu.Lock()
+	o := v.mu.open[id]
+	v.mu.Unlock()
+	if o == nil {
+		return false
+	}
+	select {
+	case <-o.ready:
+		return o.err == nil
+	default:
+		return false
+	}
+}
+
+// Acquire opens a volume, or shares the open one. release gives it back.
+func (v *Set) Acquire(ctx context.Context, rec catalog.Medium) (*Handle, error) {
+	for {
+		v.mu.Lock()
+		if v.mu.closed {
+			v.mu.Unlock()
+			return nil, fmt.Errorf("open volume %q: the server is stopping: %w", rec.Name, atoll.ErrClosed)
+		}
+		o := v.mu.open[rec.ID]
+		if o == nil {
+			o = &Handle{ID: rec.ID, Name: rec.Name, ready: make(chan struct{}), Ended: make(chan struct{}), attached: newAttachments()}
+			v.mu.open[rec.ID] = o
+			v.wg.Go(func() { v.load(o, rec) })
+		}
+		o.refs++
+		v.mu.Unlock()
+		select {
+		case <-o.ready:
+		case <-ctx.Done():
+			v.Put(o)
+			return nil, fmt.Errorf("open volume %q: %w", rec.Name, atoll.ErrTimeout)
+		}
+		if o.err != nil {
+			v.Put(o)
+			return nil, v.Elsewhere(ctx, rec, Named(fmt.Errorf("open volume %q: %w", rec.Name, o.err), rec))
+		}
+		if o.Medium.Valid() && o.failure() == nil {
+			return o, nil
+		}
+		v.Drop(o)
+		v.Put(o)
+		if err := ctx.Err(); err != nil {
+			return nil, fmt.Errorf("open volume %q: %w", rec.Name, atoll.ErrTimeout)
+		}
+	}
+}
+
+// load opens a volume on behalf of all who wait for it.
+func (v *Set) load(o *Handle, rec catalog.Medium) {
+	ctx, cancel := context.WithTimeout(v.opening, OpenTimeout)
+	defer cancel()
+	defer close(o.ready)
+	begun := time.Now()
+	var m *medium.Medium
+	err := v.ended(ctx, o)
+	var before catalog.Head
+	if err == nil {
+		before, err = v.admitOpen(ctx, rec.ID)
+	}
+	if err == nil {
+		opts := v.MediumOptions()
+		opts.Force, opts.Patient = v.IsForced(rec.ID), v.patience(rec)
+		opts.Trashed = rec.State == catalog.MediumTrashed // its checker says so; nobody else finds one
+		if m, err = medium.Open(ctx, opts, rec.ID); err == nil && !before.Process.IsZero() && !before.Clean {
+			v.note(ctx, catalog.Event{Kind: "medium", Text: "taken over from a primary whose lease had expired", Object: rec.Name})
+		} else if errors.Is(err, atoll.ErrBusy) {
+			err = moved{err}
+		}
+	}
+	if err == nil {
+		mode := volume.Writeback
+		if settings.Of(rec).Cache == settings.Writethrough || rec.Kind != catalog.KindVolume {
+			mode = volume.Writethrough
+		}
+		o.Volume, err = volume.Open(ctx, volume.OnMedium(m), volume.Options{
+			Pool: v.pool, ReplayBytes: ReplayBytes,
+			Mode: mode, Cache: v.Cache, Memory: v.opts.Memory,
+			Log: v.log.With("medium", rec.ID), Metrics: v.volumeMetrics, Background: v.opts.Background,
+		})
+		v.ClearGarbage(ctx, rec.ID) // only now does the pool count it
+		if err == nil {
+			o.Medium, o.room = m, newAllowance(o, rec)
+			if err = tidyImports(ctx, o); err == nil {
+				o.Inside.room = o.room
+				err = o.Inside.open(ctx, v, o.Volume, rec)
+			}
+			if err != nil {
+				o.Volume.Abort()
+			}
+		}
+		if err != nil {
+			err = errors.Join(err, m.Close(ctx))
+		}
+	}
+	err = v.doubt(rec, err)
+	v.noteOpen(rec, err)
+	o.Medium, o.err = m, err
+	if err == nil {
+		o.Limits = qos.New()
+		v.ApplyLimits(o, m.Info())
+		o.Raw = &Device{Volume: o.Volume, ops: v.ops, state: o.State, room: o.room}
+		o.Dev = nbd.Limited(o.Raw, o.Limits)
+		v.ops.open.Observe(time.Since(begun).Seconds())
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if err != nil {
+		if v.mu.open[o.ID] == o {
+			delete(v.mu.open, o.ID)
+		}
+		return
+	}
+	v.mu.devices[o.Dev] = o
+	v.wg.Go(func() { v.watch(o) })
+}
+
+// admitOpen asks the memory budget whether a medium may be opened, and returns its head, or the
+// zero Head if that cannot be read. A medium that fails over, is handed over or is reopened after a
+// failure is never refused: its clients have no other server to wait for.
+func (v *Set) admitOpen(ctx context.Context, id atoll.MediumID) (catalog.Head, error) {
+	h, err := v.cat.Head(ctx, id)
+	if err != nil {
+		h = catalog.Head{} // medium.Open reports it
+	}
+	if !h.Process.IsZero() || h.Since != 0 && !h.Clean {
+		return h, nil
+	}
+	return h, v.opts.Memory.Admit()
+}
+
+// ended waits until what had the volume open here before o is closed: opening it
+// meanwhile would fence that one off, and what it holds in memory would be lost.
+func (v *Set) ended(ctx context.Context, o *Handle) error {
+	for {
+		v.mu.Lock()
+		old := v.mu.ending[o.ID]
+		v.mu.Unlock()
+		if old == nil || old == o {
+			return nil
+		}
+		select {
+		case <-old.Ended:
+		case <-ctx.Done():
+			return fmt.Errorf("wait until it is closed: %w", atoll.ErrTimeout)
+		}
+	}
+}
+
+// awaitLeft waits while a medium is on its way from here to another server.
+func (v *Set) awaitLeft(ctx context.Context, id atoll.MediumID) {
+	v.mu.Lock()
+	old := v.mu.ending[id]
+	leaves := old != nil && !old.heir.IsZero()
+	v.mu.Unlock()
+	if !leaves {
+		return
+	}
+	select {
+	case <-old.Ended:
+	case <-ctx.Done():
+	}
+}
+
+// remove takes a volume out of the set, to be ended by the caller. v.mu is held.
+func (v *Set) remove(o *Handle) {
+	delete(v.mu.open, o.ID)
+	v.mu.ending[o.ID] = o
+}
+
+// watch drops a volume whose ownership is lost.
+func (v *Set) watch(o *Handle) {
+	<-o.Medium.Lost()
+	v.Drop(o)
+}
+
+// Drop forgets a volume, so that the next user opens it anew. Its present users
+// get errors until they come again.
+func (v *Set) Drop(o *Handle) {
+	v.mu.Lock()
+	mine := v.mu.open[o.ID] == o
+	if mine {
+		v.remove(o)
+	}
+	v.mu.Unlock()
+	if mine {
+		v.Disconnect(o.Name)
+		v.wg.Go(func() { v.end(o) })
+	}
+}
+
+// Disconnect ends the NBD connections to a volume's working state, so that clients
+// come again.
+func (v *Set) Disconnect(name string) {
+	for _, c := range v.NBDConnections() {
+		if vol, version, _ := SplitName(c.Export); vol == name && version == "" {
+			v.gateway.Load().Disconnect(c.ID)
+		}
+	}
+}
+
+// Handles returns the open volumes.
+func (v *Set) Handles() []*Handle {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	out := make([]*Handle, 0, len(v.mu.open))
+	for _, o := range v.mu.open {
+		out = append(out, o)
+	}
+	return out
+}
+
+// Put gives a volume back.
+func (v *Set) Put(o *Handle) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	o.refs--
+	if o.refs == 0 {
+		o.idle = time.Now()
+	}
+}
+
+// end closes a volume that was removed from the set.
+func (v *Set) end(o *Handle) error {
+	defer func() {
+		v.mu.Lock()
+		if v.mu.ending[o.ID] == o {
+			delete(v.mu.ending, o.ID)
+		}
+		v.mu.Unlock()
+		close(o.Ended)
+	}()
+	<-o.ready
+	if o.err != nil {
+		return nil
+	}
+	v.NoteEnd(o)
+	err := v.shut(o)
+	if o.Medium.Shortfall().Any() { // sealing may just have left a replica out
+		RecordIncomplete(v.closing, v.cat, v.session(), v.log, o.Medium.Info())
+	}
+	v.mu.Lock()
+	delete(v.mu.devices, o.Dev)
+	v.mu.Unlock()
+	if err != nil && !errors.Is(err, atoll.ErrFenced) {
+		v.log.Warn("volume not closed cleanly; the next open recovers it", "medium", o.ID, "err", err)
+	}
+	return err
+}
+
+// shut closes volume and medium. When the medium is lost meanwhile, there is
+// nothing to wait for any more.
+func (v *Set) shut(o *Handle) error {
+	ctx, cancel := context.WithTimeout(v.closing, CloseTimeout)
+	defer cancel()
+	if !o.Medium.Valid() {
+		o.Inside.abort()
+		o.Volume.Abort()
+		return o.Medium.Close(ctx)
+	}
+	held, release := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		select {
+		case <-o.Medium.Lost():
+			release()
+		case <-held.Done():
+		}
+	})
+	err := o.Inside.close(held)
+	if err == nil && o.unused {
+		v.repack(held, o)
+	}
+	err = errors.Join(err, o.Volume.Close(held))
+	release()
+	wg.Wait()
+	if err != nil {
+		o.Medium.Doubt()
+	}
+	v.recordGarbage(ctx, o)
+	return errors.Join(err, o.Medium.HandOver(ctx, o.heir))
+}
+
+// Tidy closes idle volumes.
+func (v *Set) Tidy(ctx context.Context) {
+	t := time.NewTicker(IdleClose / 6)
+	defer t.Stop()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { v.supervise(ctx) })
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+		}
+		v.ExpireImports(ctx, silence)
+		v.closeAllIdle()
+	}
+}
+
+// CloseIdle closes a volume that had no user for a while.
+func (v *Set) CloseIdle(o *Handle, idle time.Duration) bool {
+	v.mu.Lock()
+	since := time.Since(o.idle)
+	v.mu.Unlock()
+	if idle > 0 && (since < recodeWait && o.Recoding() || o.mustStayOpen()) {
+		return false
+	}
+	v.mu.Lock()
+	gone := o.refs == 0 && o.staging == nil && time.Since(o.idle) >= idle && v.mu.open[o.ID] == o
+	if gone {
+		o.unused = idle > 0
+		v.remove(o)
+	}
+	v.mu.Unlock()
+	if gone {
+		_ = v.end(o) // logged there
+	}
+	return gone
+}
+
+// OnWanted registers a gateway that keeps media open without a client. release is called
+// when one is to be closed, and must not block.
+func (v *Set) OnWanted(release func()) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.mu.wanted = append(v.mu.wanted, release)
+}
+
+// CloseID closes a volume if it is open and has no user; false if it has. When it
+// returns true the volume is closed.
+func (v *Set) CloseID(ctx context.Context, id atoll.MediumID) bool {
+	v.mu.Lock()
+	o, old := v.mu.open[id], v.mu.ending[id]
+	if o != nil && o.leave != nil {
+		o.leave()
+	}
+	if o != nil && o.guests > 0 {
+		for _, release := range v.mu.wanted {
+			release()
+		}
+	}
+	v.mu.Unlock()
+	if o != nil {
+		return v.CloseIdle(o, 0)
+	}
+	if old == nil {
+		return true
+	}
+	select {
+	case <-old.Ended:
+		return v.CloseID(ctx, id)
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// Close closes everything; later opens fail.
+func (v *Set) Close() error {
+	v.mu.Lock()
+	v.mu.closed = true
+	var all []*Handle
+	for _, o := range v.mu.open {
+		v.remove(o)
+		all = append(all, o)
+	}
+	v.mu.Unlock()
+	v.noOpen()
+	defer time.AfterFunc(StopTimeout, v.noClose).Stop()
+	defer v.noClose()
+	var wg sync.WaitGroup
+	for _, o := range all {
+		wg.Go(func() { _ = v.end(o) })
+	}
+	wg.Go(v.closeViews)
+	wg.Wait()
+	v.wg.Wait()
+	v.databases.Close()
+	v.files.Close()
+	return nil
+}
+
+// recodeWait is how long a volume without users is kept open at most for its
+// segments to be encoded: there may be too few nodes for it.
+const recodeWait = 20 * IdleClose
+
+// Recoding reports whether segments of an open volume are being brought into the
+// form that its policy asks for.
+func (o *Handle) Recoding() bool {
+	select {
+	case <-o.ready:
+		return o.err == nil && o.Medium.Valid() && o.Medium.Recoding()
+	default:
+		return false
+	}
+}

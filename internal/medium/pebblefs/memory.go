@@ -1,0 +1,95 @@
+package pebblefs
+
+import (
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/atollstore/atoll/internal/budget"
+)
+
+// Bounds of a memtable.
+const (
+	minMemtable = 256 << 10
+	maxMemtable = 32 << 20
+)
+
+// Memory is the block cache that indexes of one kind share, and the source of their memtables.
+// Its methods may be called concurrently.
+type Memory struct {
+	cache  *pebble.Cache
+	tables *budget.Share
+
+	mu struct {
+		sync.Mutex
+		allotted int64  // to the memtables of open indexes
+		reserved int64  // of the cache, so that it holds less than it was made for
+		release  func() // ends that reservation
+		closed   bool
+	}
+}
+
+var _ budget.Cache = (*Memory)(nil)
+
+// NewMemory returns a cache that takes its size from blocks, with memtables from tables.
+func NewMemory(blocks, tables *budget.Share) *Memory {
+	m := &Memory{cache: pebble.NewCache(blocks.Ceiling()), tables: tables}
+	m.mu.release = func() {}
+	blocks.SetCache(m)
+	return m
+}
+
+// Cache returns the cache, for the options of an index.
+func (m *Memory) Cache() *pebble.Cache { return m.cache }
+
+// Close gives the memory back when the last index is closed too.
+func (m *Memory) Close() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.closed = true
+	m.cache.Unref()
+}
+
+// Used implements budget.Cache.
+func (m *Memory) Used() int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.mu.closed {
+		return 0
+	}
+	return m.cache.Size()
+}
+
+// Resize implements budget.Cache. Pebble takes memtables out of the cache's size; they have a
+// share of their own, and so are added.
+func (m *Memory) Resize(bytes int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	reserve := max(m.cache.MaxSize()-bytes-m.mu.allotted, 0)
+	if m.mu.closed || reserve == m.mu.reserved {
+		return
+	}
+	m.mu.release()
+	m.mu.reserved, m.mu.release = reserve, m.cache.Reserve(int(reserve))
+}
+
+// MinMemtable returns the size of the memtables of an index that gets no more.
+func (m *Memory) MinMemtable() int64 { return min(max(m.tables.Limit()/256, minMemtable), maxMemtable) }
+
+// TakeMemtable returns the size of the memtables of an index that is opened, and what gives them
+// back. Pebble cannot change the size later, so each index gets a part of what the others left, in
+// ninths. It keeps two: one that it fills, and one that it flushes or will use again.
+func (m *Memory) TakeMemtable(ninths int64) (size int64, give func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	size = min(max((m.tables.Limit()-m.tables.Used())*ninths/9, m.MinMemtable()), maxMemtable)
+	part := m.tables.Join(nil)
+	part.Set(2 * size)
+	m.mu.allotted += 2 * size
+	return size, func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.mu.allotted -= part.Used()
+		part.Leave()
+	}
+}

@@ -1,0 +1,238 @@
+package pebblefs
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/atollstore/atoll/internal/medium/volume"
+)
+
+const (
+	// measureBytes of commits make the upkeep look at the store again.
+	measureBytes = 1 << 20
+	// largeBatch is the size from which a batch's way to the log counts for admission.
+	largeBatch = 256 << 10
+	// upkeepTick is between its rounds while something is waiting for its time.
+	upkeepTick = 500 * time.Millisecond
+	// After a compaction has failed the next waits retryMin, doubling up to retryMax.
+	retryMin = 500 * time.Millisecond
+	retryMax = 8 * time.Second
+	// errorPause slows Pebble's background jobs, which retry a failed read immediately.
+	errorPause = 50 * time.Millisecond
+)
+
+// upkeep is the state of the goroutine that watches a writable store. It runs and pauses
+// compactions, holds writers back when these fall behind, reports to the volume what space
+// the store needs and will free, and starts reclaim. An idle index has no timer.
+type upkeep struct {
+	compactAt, stopAt int // sublevels of level 0 at which compactions begin, and writers wait
+
+	ctx  context.Context
+	stop context.CancelFunc
+	wg   sync.WaitGroup
+	kick chan struct{}
+
+	claim    *volume.Claim                 // nil on another file system
+	owed     atomic.Int64                  // bytes, as last measured
+	written  atomic.Int64                  // bytes committed since
+	logging  atomic.Int64                  // bytes claimed for the batches in inLog
+	inLog    sync.Map                      // large *pebble.Batch on their way to the log: bytes claimed
+	stall    atomic.Pointer[chan struct{}] // writers wait until it is closed; nil if they need not
+	failures atomic.Int64                  // of compactions in a row
+	retryAt  atomic.Int64                  // of compactions, in Unix nanoseconds
+	warned   atomic.Int64                  // of a background error, likewise
+
+	reclaim reclaimer
+}
+
+func (u *upkeep) init() {
+	u.ctx, u.stop = context.WithCancel(context.Background())
+	u.kick = make(chan struct{}, 1)
+}
+
+func (u *upkeep) wake() {
+	select {
+	case u.kick <- struct{}{}:
+	default:
+	}
+}
+
+// listener returns the handlers of Pebble's events. Most run under Pebble's lock.
+func (x *Index) listener() *pebble.EventListener {
+	u := &x.upkeep
+	return &pebble.EventListener{
+		FlushEnd:         func(pebble.FlushInfo) { u.wake() },
+		TableStatsLoaded: func(pebble.TableStatsInfo) { u.wake() },
+		CompactionEnd: func(info pebble.CompactionInfo) {
+			if info.Err == nil {
+				u.failures.Store(0)
+			} else if !errors.Is(info.Err, pebble.ErrCancelledCompaction) {
+				pause := min(retryMin<<min(u.failures.Add(1)-1, 8), retryMax)
+				u.retryAt.Store(time.Now().Add(pause).UnixNano())
+				x.scheduler.pause()
+			}
+			u.wake()
+		},
+		BackgroundError: func(err error) {
+			now := time.Now().UnixNano()
+			if now-u.warned.Load() > int64(time.Minute) && x.Err() == nil && u.ctx.Err() == nil {
+				u.warned.Store(now)
+				x.failure.log.Warn("background work of the index failed; retrying", "err", err)
+			}
+			if now > u.retryAt.Load() { // else a compaction has failed, and is paused already
+				select {
+				case <-time.After(errorPause):
+				case <-u.ctx.Done():
+				}
+			}
+		},
+	}
+}
+
+func (x *Index) startUpkeep() {
+	u := &x.upkeep
+	if x.fs != nil {
+		u.claim = x.fs.vol.NewClaim()
+	}
+	u.wg.Go(func() {
+		defer u.setStall(false)
+		for {
+			var tick <-chan time.Time
+			if x.maintain() {
+				tick = time.After(upkeepTick)
+			}
+			select {
+			case <-u.kick:
+			case <-tick:
+			case <-u.ctx.Done():
+				return
+			case <-x.failure.done:
+				u.stop()
+				return
+			}
+		}
+	})
+}
+
+func (x *Index) stopUpkeep() {
+	u := &x.upkeep
+	u.stop()
+	u.wg.Wait()
+	x.scheduler.pause()
+	if u.claim != nil {
+		u.claim.SetOwed(0)
+		u.claim.SetFreeing(0)
+	}
+}
+
+// maintain is one round of the upkeep. It reports whether another is due without an event.
+func (x *Index) maintain() (again bool) {
+	u := &x.upkeep
+	var retained int64
+	if !x.Prepared() {
+		// A long log that was replayed is not left in memory.
+		if retained = x.fs.retainedBytes(); retained > replayed {
+			again = !x.fs.vol.HasSpace(retained) || x.Prepare() != nil
+		}
+	}
+	paused := time.Now().UnixNano() < u.retryAt.Load()
+	if !paused && x.Prepared() {
+		x.scheduler.resume()
+	}
+	u.written.Store(0)
+	m := x.Metrics()
+	u.setStall(int(m.Levels[0].Sublevels) >= u.stopAt && u.failures.Load() == 0 && x.Prepared())
+	freeing, waiting := x.planReclaim(m)
+	if u.claim != nil {
+		owed := int64(m.WAL.Size)
+		if !x.Prepared() && retained > replayed {
+			owed += retained
+		}
+		if int(m.Levels[0].Sublevels) >= u.compactAt-1 && x.Prepared() {
+			owed += firstCompaction(m)
+		}
+		u.owed.Store(owed)
+		u.report()
+		u.claim.SetFreeing(freeing)
+	}
+	return again || paused || waiting
+}
+
+// firstCompaction returns how much a compaction out of level 0 writes at most before it
+// frees its inputs.
+func firstCompaction(m *pebble.Metrics) int64 {
+	for _, level := range m.Levels[1:] {
+		if level.TablesSize > 0 {
+			return m.Levels[0].TablesSize + level.TablesSize
+		}
+	}
+	return m.Levels[0].TablesSize
+}
+
+// wrote claims the space for the table that a commit of n bytes will be flushed to.
+func (x *Index) wrote(n int) {
+	u := &x.upkeep
+	written := u.written.Add(int64(n))
+	u.report()
+	if written >= measureBytes {
+		u.wake()
+	}
+}
+
+// report tells the volume how much the index has yet to write.
+func (u *upkeep) report() {
+	if u.claim != nil {
+		u.claim.SetOwed(u.owed.Load() + u.written.Load() + u.logging.Load())
+	}
+}
+
+// claimLog claims the space of a large batch until it is in the log: for that, and for its
+// table, which a measurement misses while Pebble does not have the batch yet.
+func (x *Index) claimLog(b *pebble.Batch) {
+	if u, n := &x.upkeep, int64(b.Len()); n >= largeBatch {
+		u.inLog.Store(b, 2*n)
+		u.logging.Add(2 * n)
+		u.report()
+	}
+}
+
+// releaseLog ends what claimLog began.
+func (x *Index) releaseLog(b *pebble.Batch) {
+	u := &x.upkeep
+	if u.logging.Load() == 0 {
+		return
+	}
+	if n, ok := u.inLog.LoadAndDelete(b); ok {
+		u.logging.Add(-n.(int64))
+		u.wake() // the claim stands until the next measurement
+	}
+}
+
+// setStall makes writers wait, or lets them go on.
+func (u *upkeep) setStall(on bool) {
+	old := u.stall.Load()
+	if on && old == nil {
+		c := make(chan struct{})
+		u.stall.Store(&c)
+	} else if !on && old != nil {
+		u.stall.Store(nil)
+		close(*old)
+	}
+}
+
+// throttle waits while level 0 is too deep and compactions make progress. Each of their
+// reads and writes has a deadline, and the first failure ends the wait.
+func (x *Index) throttle() error {
+	if stall := x.upkeep.stall.Load(); stall != nil {
+		select {
+		case <-*stall:
+		case <-x.failure.done:
+		}
+	}
+	return x.Err()
+}

@@ -1,0 +1,70 @@
+package medium
+
+import (
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// Shortfall counts the segments of a medium that have less redundancy than its policy wants.
+type Shortfall struct {
+	Unverified int // with a replica or shard that is not known to be whole
+	Narrow     int // on a copyset that has too few members and will not get more: Miscoded lists them
+	Recent     int // of the narrow ones, sealed after the mark: a checkpoint has to come first
+}
+
+// Any reports whether any segment lacks redundancy.
+func (s Shortfall) Any() bool { return s.Unverified+s.Narrow > 0 }
+
+// Shortfall counts. Its cost is proportional to the number of segments.
+func (m *Medium) Shortfall() (out Shortfall) {
+	narrow := m.narrowTest()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.table.each(func(o atoll.Ordinal, s *slot) {
+		st, lane, _ := s.get()
+		if st != stateLive && st != stateOpen {
+			return
+		}
+		if r := m.table.rare[o]; r != nil && len(r.unverified) > 0 {
+			out.Unverified++
+		}
+		if !narrow(s) {
+			return
+		}
+		switch {
+		case st == stateOpen: // its writer moves on by itself
+			out.Narrow++
+		case s.length > 0 && !m.before(&m.mu.man.Mark, lane, o): // replay may need all of it
+			out.Narrow++
+			out.Recent++
+		case s.live.Load() > 0 || s.own > 0 || len(m.table.moved[o]) > 0:
+			out.Narrow++
+		}
+	})
+	return out
+}
+
+// narrowTest returns a function that reports whether a segment has fewer replicas than the
+// policy wants, on a copyset that keeps its size for the sake of other media.
+func (m *Medium) narrowTest() func(*slot) bool {
+	st, want := m.opts.Catalog.State(), m.Info().Policy.Replicas
+	return func(s *slot) bool {
+		_, lane, id := s.get()
+		n := len(st.Copysets[id].Nodes)
+		return n > 0 && n < want && lane != catalog.Shards && s.code().Data == 0 && st.SizeInUse(n)
+	}
+}
+
+// HoldsCode reports whether the medium has, or may be writing, shards of the code.
+func (m *Medium) HoldsCode(code catalog.Code) (holds bool) {
+	if len(m.encodes) > 0 {
+		return true
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.table.each(func(_ atoll.Ordinal, s *slot) {
+		st, _, _ := s.get()
+		holds = holds || (st == stateLive || st == stateOpen) && s.code() == code
+	})
+	return holds
+}

@@ -1,0 +1,288 @@
+package volume
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+const (
+	// poolLook is how old the sums over a pool's volumes may be.
+	poolLook = 50 * time.Millisecond
+	// stallTime is how long reclaim may stand still before nobody waits for it. After
+	// stallKept without a waiter it gets another chance.
+	stallTime = 6 * time.Second
+	stallKept = 30 * time.Second
+	// quietTime is how long a volume must have had no write to count as idle.
+	quietTime = 3 * time.Second
+	// compactionWait is how long a compaction waits for its turn while space is short.
+	compactionWait = 2 * time.Second
+)
+
+// Remote tells of reclaim in media that are not in a pool: open in other processes,
+// closed, or deleted. Bytes count all copies.
+type Remote interface {
+	// Reclaimable returns what these can give back, as far as is known without waiting.
+	Reclaimable() int64
+	// Coming is Reclaimable for a writer that found no space: it may ask the catalog, and
+	// also reports whether there is work under way of which the gain is not known.
+	Coming(ctx context.Context) (bytes int64, unknown bool)
+}
+
+type noRemote struct{}
+
+func (noRemote) Reclaimable() int64                   { return 0 }
+func (noRemote) Coming(context.Context) (int64, bool) { return 0, false }
+
+// Pool is the volumes of one process, which draw on the same disks: what one has admitted
+// is kept free by all, and one that lacks space has the others reclaim theirs. All
+// methods may be called concurrently.
+type Pool struct {
+	remote      Remote
+	owed        atomic.Int64  // bytes admitted and not in the log yet, one copy
+	kicked      atomic.Int64  // nanoseconds of the clock, when reclaim was last started in all
+	hurried     atomic.Int64  // the same for a writer that found no space
+	short       atomic.Int64  // the same, when writers began to find none
+	changed     atomic.Bool   // something was deleted since the sums were made
+	compactions chan struct{} // semaphore, while space is short
+
+	// Bytes that ever began and ended their way to the log. On the way they may count
+	// twice: as owed, and as used.
+	departed, arrived atomic.Int64
+
+	mu struct {
+		sync.Mutex // held for memory work only
+		volumes    map[*Volume]Use
+		sum        Use // of volumes
+		summed     time.Time
+		last       prospect  // what waiters saw last,
+		since      time.Time // since when,
+		seen       time.Time // and when
+	}
+}
+
+// NewPool returns a pool without volumes. remote may be nil.
+func NewPool(remote Remote) *Pool {
+	if remote == nil {
+		remote = noRemote{}
+	}
+	p := &Pool{remote: remote, compactions: make(chan struct{}, compactors)}
+	p.mu.volumes = map[*Volume]Use{}
+	return p
+}
+
+// Use is space that volumes take without holding data in it, in bytes of all copies.
+type Use struct {
+	Open        int64 // set aside for open segments and not written yet
+	Reclaimable int64 // dead, and worth compacting on a full cluster
+
+	Coming  int64 // of both, what a writer can wait for
+	Pending int   // volumes with work due or under way of which the gain is not known
+
+	idle int64 // of one volume's Coming, its open segments
+}
+
+func (u *Use) add(o Use) {
+	*u = Use{Open: u.Open + o.Open, Reclaimable: u.Reclaimable + o.Reclaimable, Coming: u.Coming + o.Coming, Pending: u.Pending + o.Pending}
+}
+
+func (u *Use) sub(o Use) {
+	u.add(Use{Open: -o.Open, Reclaimable: -o.Reclaimable, Coming: -o.Coming, Pending: -o.Pending})
+}
+
+// Use returns the sum over the pool's volumes.
+func (p *Pool) Use() Use { return p.useWithout(nil) }
+
+// useWithout is Use without one volume.
+func (p *Pool) useWithout(v *Volume) Use {
+	p.mu.Lock()
+	stale := time.Since(p.mu.summed) > poolLook
+	p.mu.Unlock()
+	if p.changed.Swap(false) || stale {
+		p.sumUp()
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	sum := p.mu.sum
+	sum.sub(p.mu.volumes[v])
+	return sum
+}
+
+// sumUp asks every volume.
+func (p *Pool) sumUp() {
+	for _, v := range p.list() {
+		p.update(v)
+	}
+	p.mu.Lock()
+	p.mu.summed = time.Now()
+	p.mu.Unlock()
+}
+
+// update asks one volume.
+func (p *Pool) update(v *Volume) {
+	now := v.use()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if old, in := p.mu.volumes[v]; in {
+		p.mu.sum.sub(old)
+		p.mu.sum.add(now)
+		p.mu.volumes[v] = now
+	}
+}
+
+func (p *Pool) list() []*Volume {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Collect(maps.Keys(p.mu.volumes))
+}
+
+// join takes a volume in. Its garbage counts at once, as it soon stops counting in Remote.
+func (p *Pool) join(v *Volume) {
+	p.mu.Lock()
+	p.mu.volumes[v] = Use{}
+	p.mu.Unlock()
+	p.update(v)
+}
+
+// leave takes a volume out, with all that it owes. It may be repeated.
+func (p *Pool) leave(v *Volume) {
+	a := &v.admission
+	a.mu.Lock()
+	p.owed.Add(-a.mu.owed)
+	a.mu.owed, a.mu.left = 0, true
+	a.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.sum.sub(p.mu.volumes[v])
+	delete(p.mu.volumes, v)
+}
+
+// Reclaim has every volume free what it can, as for a writer that found no space.
+func (p *Pool) Reclaim() {
+	if every(&p.hurried, spaceLook) {
+		for _, v := range p.list() {
+			v.hurry()
+		}
+	}
+}
+
+// kick has the volumes with garbage look whether it is time to compact.
+func (p *Pool) kick() {
+	if every(&p.kicked, spaceLook) {
+		for _, v := range p.list() {
+			if v.store.Garbage().Ready > 0 {
+				v.kickReclaim()
+			}
+		}
+	}
+}
+
+// Maintain is called every second or so, for volumes that no write of their own wakes. An
+// idle one learns by a checkpoint what its overwrites left dead, and all compact when
+// others have filled the disks.
+func (p *Pool) Maintain() {
+	for _, v := range p.list() {
+		if v.quiet() && v.logBytes.Load() > max(urgentBytes, 8*v.dirtyMap()) {
+			v.forceCheckpoint()
+		}
+		if use := v.use(); use.Reclaimable == 0 && use.Pending == 0 {
+			continue
+		}
+		if v.gauge(); v.admission.free.Load() < nearBytes { // a writer elsewhere may be waiting
+			p.Reclaim()
+		}
+	}
+}
+
+// every reports true, to one caller, when d has passed since it last did.
+func every(last *atomic.Int64, d time.Duration) bool {
+	now, then := time.Now().UnixNano(), last.Load()
+	return (now-then >= int64(d) || now < then) && last.CompareAndSwap(then, now)
+}
+
+// prospect is what reclaim is going to free, in bytes of all copies.
+type prospect struct {
+	bytes   int64
+	unknown bool // and perhaps more
+}
+
+// covers reports whether it is worth waiting for so many bytes.
+func (c prospect) covers(missing int64) bool { return c.unknown || c.bytes >= missing }
+
+// coming returns what a writer of v can wait for: nothing when reclaim has stalled (E4).
+func (p *Pool) coming(ctx context.Context, v *Volume) prospect {
+	p.mu.Lock()
+	if time.Since(p.mu.seen) > quietTime {
+		p.short.Store(time.Now().UnixNano())
+		p.changed.Store(true)
+	}
+	p.mu.Unlock()
+	bytes, unknown := p.remote.Coming(ctx) // first: a medium that is opened goes from there to the pool
+	use, own := p.useWithout(v), v.use()
+	c := prospect{use.Coming + own.Coming - own.idle, use.Pending+own.Pending > 0}
+	c.bytes, c.unknown = c.bytes+bytes, c.unknown || unknown
+	now := time.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c != p.mu.last || now.Sub(p.mu.seen) > stallKept {
+		p.mu.last, p.mu.since = c, now
+	}
+	p.mu.seen = now
+	if now.Sub(p.mu.since) > stallTime {
+		return prospect{}
+	}
+	return c
+}
+
+// takeCompaction waits for a turn to compact, so that many volumes do not use up the last
+// reserve together, each with half a copy. It goes on without one that takes too long.
+func (p *Pool) takeCompaction(ctx context.Context) (done func()) {
+	timer := time.NewTimer(compactionWait)
+	defer timer.Stop()
+	select {
+	case p.compactions <- struct{}{}:
+		return func() { <-p.compactions }
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+	return func() {}
+}
+
+// Reclaimable returns how many bytes, of all copies, the volume can give back by a
+// checkpoint or a compaction: not those that nodes are about to remove anyway.
+func (v *Volume) Reclaimable() int64 {
+	return max(v.use().Reclaimable-v.store.Room().Coming*v.admission.copies.Load(), 0)
+}
+
+// use returns the volume's part of its pool's Use.
+func (v *Volume) use() Use {
+	r := &v.reclaim
+	// In the order in which bytes go from one to the next, so that none is missed.
+	dead := v.admission.freeing.Load() + r.discarded.Load()
+	working := r.reapDue.Load() || r.working.Load() > 0 || v.overwritten()
+	g := v.store.Garbage()
+	open := v.store.Unfilled(catalog.Hot) + v.store.Unfilled(catalog.Bulk)
+	u := Use{Open: open, Reclaimable: dead + g.Ready + g.Marked, Coming: dead + g.Ready}
+	if g.Marked >= markedBytes {
+		u.Coming += g.Marked
+	}
+	if v.quiet() || r.wrote.Load() <= v.pool.short.Load() { // its segments are about to be sealed
+		u.idle = open
+	}
+	if working {
+		u.Pending = 1
+	}
+	copies := v.admission.copies.Load()
+	u.Open, u.Reclaimable, u.Coming, u.idle = u.Open*copies, u.Reclaimable*copies, (u.Coming+u.idle)*copies, u.idle*copies
+	return u
+}
+
+// quiet reports whether nothing was written for a while.
+func (v *Volume) quiet() bool {
+	return time.Now().UnixNano()-v.reclaim.wrote.Load() > int64(quietTime)
+}

@@ -1,0 +1,79 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"connectrpc.com/connect"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/pki"
+)
+
+// BackupCluster implements api.Backend. The authority is part of it, so a server
+// without it passes the call on.
+func (s *Membership) BackupCluster(ctx context.Context, w io.Writer) error {
+	ca := s.home.Authority()
+	if ca == nil {
+		_, err := viaController(ctx, s, &atollv1.BackupClusterRequest{}, func(c *api.Client) Method[atollv1.BackupClusterRequest, atollv1.BackupClusterResponse] {
+			return func(ctx context.Context, r *connect.Request[atollv1.BackupClusterRequest]) (*connect.Response[atollv1.BackupClusterResponse], error) {
+				in, err := c.Members.BackupCluster(ctx, r)
+				if err != nil {
+					return nil, err
+				}
+				defer in.Close()
+				for in.Receive() {
+					if _, err := w.Write(in.Msg().Data); err != nil {
+						return nil, err
+					}
+				}
+				return connect.NewResponse(in.Msg()), in.Err()
+			}
+		})
+		return err
+	}
+	k, err := s.cat.Backup(ctx)
+	if err != nil {
+		return err
+	}
+	key, err := ca.KeyPEM()
+	if err != nil {
+		return err
+	}
+	k.CA, k.CAKey = string(ca.CertPEM()), string(key)
+	s.note(ctx, catalog.Event{Kind: "security", Text: "metadata backed up, including the CA's key"})
+	return k.Encode(w)
+}
+
+// RestoredHome is the directory of a new controller of the backup's cluster.
+func RestoredHome(cfg *Config, k *catalog.Backup) (*Home, error) {
+	ca, err := pki.ParseCA([]byte(k.CA), []byte(k.CAKey))
+	if err != nil {
+		return nil, fmt.Errorf("CA in the backup: %w", err)
+	}
+	if ca.Cluster() != k.Cluster {
+		return nil, fmt.Errorf("the backup is of cluster %v, its CA of cluster %v: %w", k.Cluster, ca.Cluster(), atoll.ErrIdentity)
+	}
+	h, err := lockHome(cfg)
+	if err != nil {
+		return nil, err
+	}
+	// What an earlier restore left that did not get to its end.
+	err = errors.Join(os.RemoveAll(h.Path(EtcdDir)), os.RemoveAll(h.Path(caDir)), os.RemoveAll(h.Path(KeysDir)))
+	if err == nil {
+		err = h.become(ca, newMemberID(), cfg.Roles, cfg.names())
+	}
+	if err == nil {
+		err = h.makeRun()
+	}
+	if err != nil {
+		return nil, errors.Join(err, h.Close())
+	}
+	return h, nil
+}

@@ -1,0 +1,238 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/kv"
+)
+
+// Every server polls the status of the etcd member that it uses. Controllers also
+// maintain that member (kv.Maintainer), and the elected one tells all servers who
+// may add nothing to the catalog (catalog.Fullness).
+
+const (
+	etcdPollEvery = time.Second
+	// censusEvery is how often a large catalog is summed up by user while it does not
+	// grow and nobody is over the share.
+	censusEvery = 10 * time.Minute
+)
+
+// etcdMonitor holds what this server last learned about etcd.
+type etcdMonitor struct {
+	maintainer kv.Maintainer                   // used by one goroutine at a time
+	catalog    atomic.Pointer[catalog.Catalog] // nil until it is loaded
+	mu         struct {
+		sync.Mutex  // held for memory work only
+		status      kv.EtcdStatus
+		err         error // of the last poll
+		maintenance error // why the last maintenance that was due failed
+		failedAt    time.Time
+		cleared     bool     // an alarm was cleared and no event says so yet
+		owners      []string // over their share, by the last census
+	}
+}
+
+// maintenanceErrorLife is how long a failure is reported. What is still due fails
+// again sooner.
+const maintenanceErrorLife = 2 * time.Minute
+
+// EtcdStatus returns the size, quota and alarms of the etcd member that this server
+// uses, or why they are unknown, as of the last poll.
+func (s *Membership) EtcdStatus(context.Context) (kv.EtcdStatus, error) {
+	m := &s.office.monitor
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.mu.status, m.mu.err
+}
+
+// EtcdMaintenanceError returns why this server cannot compact or defragment etcd or
+// clear its alarm, with what to do about it; nil if it can.
+func (s *Membership) EtcdMaintenanceError() error {
+	m := &s.office.monitor
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if time.Since(m.mu.failedAt) > maintenanceErrorLife {
+		return nil
+	}
+	return m.mu.maintenance
+}
+
+// monitorEtcd polls and maintains etcd until the server stops. The first pass is over
+// when it returns, so that a server starts on an etcd that has run out of space.
+func (s *Membership) monitorEtcd(start context.Context) {
+	s.office.monitor.maintainer = catalog.NewMaintainer(s.log, s.office.monitor.up)
+	s.pollEtcd(start)
+	s.stopPolling = every(etcdPollEvery, s.pollEtcd)
+}
+
+// every calls fn at intervals until stop is called, which waits for it.
+func every(interval time.Duration, fn func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		t := time.NewTicker(interval)
+		defer t.Stop()
+		for {
+			select {
+			case <-t.C:
+				fn(ctx)
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+func (s *Membership) pollEtcd(ctx context.Context) {
+	select {
+	case s.office.changing <- struct{}{}: // the embedded member is not closed meanwhile
+		defer s.endChange()
+	default:
+		return
+	}
+	m, store := &s.office.monitor, s.office.store()
+	st, err := store.Status(ctx)
+	cleared, failure := false, error(nil)
+	m.setStatus(st, err)
+	if err == nil && s.Controls() && (len(s.cfg.Etcd) == 0 || s.cfg.EtcdMaintain) {
+		cleared, failure = m.maintainer.Step(ctx, store, st)
+	}
+	if cleared {
+		s.log.Warn("etcd ran out of space; history compacted and alarm cleared", "size", st.Size, "quota", st.Quota)
+		m.setStatus(store.Status(ctx))
+	}
+	switch {
+	case errors.Is(failure, atoll.ErrDenied):
+		failure = fmt.Errorf("%w; give the etcd user the root role, or maintain etcd yourself and set --etcd-maintain=false", failure)
+	case errors.Is(failure, atoll.ErrNoSpace):
+		failure = fmt.Errorf("%w; raise etcd's --quota-backend-bytes, then remove media", failure)
+	case failure != nil && ctx.Err() == nil:
+		s.log.Warn("etcd maintenance failed; retrying", "err", failure)
+		fallthrough
+	default:
+		failure = nil
+	}
+	if failure != nil && s.EtcdMaintenanceError() == nil {
+		s.log.Error("etcd cannot be maintained", "err", failure)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if failure != nil || cleared {
+		m.mu.maintenance, m.mu.failedAt = failure, time.Now()
+	}
+	m.mu.cleared = m.mu.cleared || cleared
+}
+
+// up reports whether the server of an etcd member has a session, which it renews through that member.
+func (m *etcdMonitor) up(member string) bool {
+	if cat := m.catalog.Load(); cat != nil {
+		for _, p := range cat.State().Processes {
+			if p.Member == member {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+func (m *etcdMonitor) setStatus(st kv.EtcdStatus, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.status, m.mu.err = st, err
+}
+
+// GuardCatalog starts what keeps users from filling the catalog.
+func (s *Membership) GuardCatalog() (stop func() error) {
+	var c census
+	publishing := every(etcdPollEvery, s.publishFullness)
+	counting := every(etcdPollEvery, func(ctx context.Context) { c.run(ctx, s) }) // it may take minutes
+	return func() error {
+		counting()
+		publishing()
+		return nil
+	}
+}
+
+func (s *Membership) publishFullness(ctx context.Context) {
+	m := &s.office.monitor
+	m.mu.Lock()
+	f, known, cleared := catalog.Fullness{All: m.mu.status.Full(), Owners: m.mu.owners}, m.mu.err == nil, m.mu.cleared
+	m.mu.cleared = false
+	m.mu.Unlock()
+	if cleared {
+		s.note(ctx, catalog.Event{Kind: "controller", Level: "warn", Text: "etcd ran out of space; history compacted and alarm cleared"})
+	}
+	if known && s.leads() {
+		if err := s.cat.SetFullness(ctx, s.session(), f); err != nil {
+			s.log.Debug("fullness of the catalog not published; retrying", "err", err)
+		}
+	}
+}
+
+// census finds the users whose records exceed their share of the catalog. It reads
+// nothing while the whole catalog is smaller than one share.
+type census struct {
+	inUse int64     // at the last one
+	over  bool      // it found somebody
+	rest  time.Time // none before this
+	last  time.Time
+}
+
+func (c *census) run(ctx context.Context, s *Membership) {
+	st, err := s.EtcdStatus(ctx)
+	if err != nil {
+		return
+	}
+	var owners []string
+	if start := time.Now(); !s.leads() || st.InUse < st.Share() {
+		*c = census{}
+	} else {
+		due := c.over || st.InUse >= c.inUse+st.Share()/4 || start.Sub(c.last) >= censusEvery
+		if !due || start.Before(c.rest) {
+			return
+		}
+		owners, err = s.cat.OwnersAbove(ctx, st.Share())
+		c.rest = time.Now().Add(4 * time.Since(start))
+		if err != nil {
+			s.log.Debug("catalog not summed up by user; retrying", "err", err)
+			return
+		}
+		c.inUse, c.over, c.last = st.InUse, len(owners) > 0, start
+	}
+	m := &s.office.monitor
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.mu.owners = owners
+}
+
+// DialExternalEtcd connects to the etcd that the settings name.
+func DialExternalEtcd(ctx context.Context, cfg *Config, log *slog.Logger) (*kv.Etcd, error) {
+	x := kv.ExternalEtcd{Endpoints: cfg.Etcd, CA: cfg.EtcdCA, Cert: cfg.EtcdCert, Key: cfg.EtcdKey, User: cfg.EtcdUser, Password: cfg.EtcdPassword, Quota: cfg.EtcdQuota}
+	if cfg.EtcdPasswordFile != "" {
+		text, err := os.ReadFile(cfg.EtcdPasswordFile)
+		if err != nil {
+			return nil, fmt.Errorf("setting etcd-password-file: %w: %w", err, atoll.ErrInvalid)
+		}
+		x.Password = strings.TrimRight(string(text), "\r\n")
+	}
+	client, err := x.Dial(ctx, log)
+	if errors.Is(err, atoll.ErrDenied) {
+		err = api.WithHint(err, "check --etcd-ca, --etcd-cert, --etcd-key, --etcd-user and --etcd-password-file")
+	}
+	return client, err
+}

@@ -1,0 +1,169 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/internal/pki"
+)
+
+// Config is the part of a server's settings that concerns its place in the cluster.
+// The fields mean what the settings of the same names do.
+type Config struct {
+	Data, Host             string
+	Roles                  []string
+	Listen, Advertise, NBD string
+	Join, Token            string
+
+	Etcd                      []string
+	EtcdCA, EtcdCert, EtcdKey string
+	EtcdUser, EtcdPassword    string
+	EtcdPasswordFile          string
+	EtcdQuota                 int64
+	EtcdMaintain              bool
+}
+
+func (c *Config) has(role string) bool { return slices.Contains(c.Roles, role) }
+
+// Reach is addr as others reach it: with the advertised host.
+func (c *Config) Reach(addr string) string {
+	_, port, err := net.SplitHostPort(addr)
+	if c.Advertise == "" || err != nil {
+		return addr
+	}
+	return net.JoinHostPort(c.Advertise, port)
+}
+
+// Options are what a membership needs.
+type Options struct {
+	Config *Config
+	Home   *Home
+	Peers  *Peers
+	// Session returns the server's present session, Leads whether it is the elected controller.
+	Session func() *catalog.Session
+	Leads   func() bool
+	// Note records an event.
+	Note func(context.Context, catalog.Event)
+	// Rekey is called when secrets that all servers share may have been replaced.
+	Rekey func(context.Context) error
+	// Fail is told when the server cannot go on.
+	Fail func(error)
+	// Group counts goroutines that end after closeCatalog.
+	Group   *sync.WaitGroup
+	Log     *slog.Logger
+	Metrics *catalog.Metrics
+
+	Demo       bool          // a throw-away cluster: etcd has no peers
+	Offline    bool          // the server serves nobody
+	Level      int           // newest format level of this program
+	EtcdQuota  int64         // of the embedded etcd; 0: its default
+	RenewEvery time.Duration // between checks of the certificate; 0: an hour
+}
+
+// Membership is one server's part in a cluster: its connection to etcd, its role as a
+// controller, and its certificate. It serves the calls of the API about these.
+type Membership struct {
+	cfg        *Config
+	opts       Options
+	home       *Home
+	neighbours *Peers
+	office     *office
+	session    func() *catalog.Session
+	leads      func() bool
+	note       func(context.Context, catalog.Event)
+	fail       func(error)
+	wg         *sync.WaitGroup
+	log        *slog.Logger
+
+	// Set during the start.
+	cat         *catalog.Catalog
+	cluster     catalog.Cluster
+	members     *listen.Members
+	stopPolling func()
+}
+
+// New returns a membership that has not reached etcd yet.
+func New(o Options) *Membership {
+	return &Membership{
+		cfg: o.Config, opts: o, home: o.Home, neighbours: o.Peers, office: newOffice(), session: o.Session, leads: o.Leads,
+		note: o.Note, fail: o.Fail, wg: o.Group, log: o.Log, stopPolling: func() {},
+	}
+}
+
+// Catalog returns what openCatalog has loaded, and the cluster's record at that time.
+func (s *Membership) Catalog() (*catalog.Catalog, catalog.Cluster) { return s.cat, s.cluster }
+
+// CloseCatalog undoes openCatalog or reachCatalog.
+func (s *Membership) CloseCatalog() (err error) {
+	if s.cat != nil {
+		err = s.cat.Close()
+	}
+	s.stopPolling()
+	return errors.Join(err, s.office.close())
+}
+
+// ListenForMembers opens the port for other servers. The caller closes it.
+func (s *Membership) ListenForMembers() (_ *listen.Members, err error) {
+	socket := ""
+	if s.office.member() != nil {
+		socket = s.home.socket("etcd.sock")
+	}
+	addr := listen.PortAfter(s.cfg.Listen, 1)
+	if s.opts.Offline {
+		addr = "127.0.0.1:0"
+	}
+	if s.members, err = listen.ForMembers(addr, s.home.Identity, socket, s.log); err != nil {
+		return nil, err
+	}
+	s.home.Identity.Revoke(revokedIn(s.cat.State()))
+	return s.members, nil
+}
+
+// RoleChanged returns a channel that is closed when this server becomes a controller or
+// stops being one.
+func (s *Membership) RoleChanged() <-chan struct{} { return s.office.changed() }
+
+// KnownControllers lists where controllers were last seen.
+func (s *Membership) KnownControllers() []string { return s.home.known(&Config{}) }
+
+// Certificate returns this server's present certificate.
+func (s *Membership) Certificate() *pki.Member { return s.home.Identity.Member() }
+
+// Etcd returns a client of etcd as this server reaches it now.
+func (s *Membership) Etcd() *kv.Etcd { return s.office.store() }
+
+// ID returns the server's id in the cluster.
+func (h *Home) ID() string { return h.rec.Member }
+
+// AddedDisks lists the disks that were added while the server ran.
+func (h *Home) AddedDisks() []string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Clone(h.rec.Disks)
+}
+
+// ChangeDisks durably replaces that list with what fn makes of a copy.
+func (h *Home) ChangeDisks(fn func([]string) []string) error {
+	return h.change(func(r *Record) { r.Disks = fn(slices.Clone(r.Disks)) })
+}
+
+// PauseMaintenance keeps this server from maintaining etcd and from changing its role
+// until resume is called.
+func (s *Membership) PauseMaintenance(ctx context.Context) (resume func(), err error) {
+	select {
+	case s.office.changing <- struct{}{}:
+		return s.endChange, nil
+	case <-ctx.Done():
+		return nil, fmt.Errorf("pause the maintenance of etcd: %w", atoll.ErrBusy)
+	}
+}

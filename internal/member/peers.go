@@ -1,0 +1,89 @@
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/pki"
+)
+
+// Unreached reports whether an error says nothing but that a server did not
+// answer.
+func Unreached(err error) bool {
+	return errors.Is(err, atoll.ErrUnreachable) || errors.Is(err, atoll.ErrTimeout)
+}
+
+// Peers are clients of the other servers' APIs, made when they are needed.
+type Peers struct {
+	id    *pki.Identity
+	slots chan struct{} // one for each forwarded call that began within forwardSlotLife
+	mu    struct {
+		sync.Mutex
+		clients map[string]*api.Client
+	}
+}
+
+// NewPeers makes clients that show id.
+func NewPeers(id *pki.Identity) *Peers {
+	n := &Peers{id: id, slots: make(chan struct{}, forwardSlots)}
+	n.mu.clients = map[string]*api.Client{}
+	return n
+}
+
+// Client returns a client of the API at addr.
+func (n *Peers) Client(addr string) (*api.Client, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if c := n.mu.clients[addr]; c != nil {
+		return c, nil
+	}
+	c, err := api.NewClient("https://"+addr, api.Credential{}, n.id.ClientTLS(""))
+	if err != nil {
+		return nil, err
+	}
+	n.mu.clients[addr] = c
+	return c, nil
+}
+
+// Each concurrent forwarded call needs a connection, and a thousand TLS handshakes at
+// once starve the renewal of leases. So calls take turns and reuse connections. A long
+// call gives its slot up while it runs.
+const (
+	forwardSlots    = 32
+	forwardSlotLife = time.Second
+)
+
+// Pace waits for a slot. The caller calls release when its call has ended.
+func (n *Peers) Pace(ctx context.Context) (release func(), err error) {
+	wait, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	select {
+	case n.slots <- struct{}{}:
+	case <-wait.Done():
+		return nil, fmt.Errorf("wait behind other forwarded calls: %w: %w", wait.Err(), atoll.ErrTimeout)
+	}
+	free := sync.OnceFunc(func() { <-n.slots })
+	timer := time.AfterFunc(forwardSlotLife, free)
+	return func() { timer.Stop(); free() }, nil
+}
+
+// Close drops the connections.
+func (n *Peers) Close() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, c := range n.mu.clients {
+		c.Close()
+	}
+	n.mu.clients = map[string]*api.Client{}
+	return nil
+}
+
+// Method is how forward finds the call that it passes on.
+type Method[Q, R any] = func(context.Context, *connect.Request[Q]) (*connect.Response[R], error)

@@ -1,0 +1,114 @@
+package node
+
+import (
+	"errors"
+	"sync/atomic"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+const (
+	ballastFile = slotsDir + "/ballast"
+	maxBallast  = 128 << 20
+	ballastStep = 16 << 20 // written at a time
+	// ballastSlack is released beyond what is needed, for the file system's own records.
+	ballastSlack = 1 << 20
+)
+
+// ballast is a file that holds space for freeing space, which takes writes. Unlike the reserves
+// it holds against other programs that fill the file system. It is made when that is too full for
+// new slots, which serve the purpose until then, and released piece by piece, so that a program
+// that is still writing gets little of it.
+type ballast struct {
+	n    *Node
+	turn chan struct{} // held while the file is changed
+	size atomic.Int64
+}
+
+func openBallast(n *Node) (*ballast, error) {
+	b := &ballast{n: n, turn: make(chan struct{}, 1)}
+	files, err := n.fs.List(slotsDir)
+	for _, f := range files {
+		if slotsDir+"/"+f.Name == ballastFile {
+			b.size.Store(f.Size)
+		}
+	}
+	return b, err
+}
+
+// lend returns a file system's free space as the node counts it, given its size for the node.
+// The ballast counts as free only below the limit for admitted writes, so that only what frees
+// space gets it.
+func (b *ballast) lend(total, free int64) int64 {
+	return max(free, min(free+b.size.Load(), atoll.ReservesFor(total).Admitted))
+}
+
+// whole returns the full size of the ballast on a disk of the given size.
+func (b *ballast) whole(disk int64) int64 {
+	return min(atoll.ReservesFor(b.n.capacity(disk)).Admitted, maxBallast)
+}
+
+// grow adds a piece if the ballast is wanted and not whole, and far from being needed.
+func (b *ballast) grow() error {
+	disk, free, err := b.n.fs.Space()
+	if err != nil || b.n.opts.NoPrewrite || b.n.refuseWrites() != nil || (space{disk, free}).fits(0, slotLimit()) {
+		return err
+	}
+	b.turn <- struct{}{}
+	defer func() { <-b.turn }()
+	keep, size := min(atoll.ReservesFor(b.n.capacity(disk)).Users, 4*maxBallast), b.size.Load()
+	piece := min(b.whole(disk)-size, free-keep, ballastStep) &^ (atoll.BlockSize - 1)
+	if piece <= 0 {
+		return nil
+	}
+	f, err := b.n.fs.Open(ballastFile)
+	if errors.Is(err, atoll.ErrNotExist) {
+		f, err = b.n.fs.Create(ballastFile)
+	}
+	if err != nil {
+		return err
+	}
+	if err = writeZeros(f, size, size+piece, nil); err == nil {
+		b.size.Add(piece)
+	}
+	return errors.Join(err, f.Close())
+}
+
+// release gives the file system n bytes, and reports whether it got any.
+func (b *ballast) release(n int64) bool {
+	b.turn <- struct{}{}
+	defer func() { <-b.turn }()
+	size := b.size.Load()
+	if size == 0 {
+		return false
+	}
+	left := max(size-n, 0) &^ (atoll.BlockSize - 1)
+	f, err := b.n.fs.Open(ballastFile)
+	if errors.Is(err, atoll.ErrNotExist) { // removed by hand
+		b.size.Store(0)
+		return false
+	}
+	if err == nil {
+		if err = f.Truncate(left); err == nil {
+			b.size.Store(left)
+			err = f.Sync() // some file systems reuse the blocks only after this
+		}
+		err = errors.Join(err, f.Close())
+	}
+	if err != nil {
+		b.n.log.Warn("ballast not released cleanly", "err", err)
+	}
+	return b.size.Load() < size
+}
+
+// cover releases what a segment of n bytes takes, if that leaves the file system less than a whole
+// ballast. What it has free then may be about to be filled by segments that were made before.
+func (b *ballast) cover(n int64) {
+	if b.size.Load() == 0 {
+		return
+	}
+	disk, free, err := b.n.fs.Space()
+	if err == nil && free-n < b.whole(disk) {
+		b.release(n + max(ballastSlack-free, 0))
+	}
+}

@@ -1,0 +1,88 @@
+package node
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/wire"
+)
+
+// Another program takes every free byte, again and again. The node still starts, deletes, and
+// takes the segments that free space, and no others. Afterwards the ballast is made whole.
+func TestBallast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 1 << 30
+		d := memDisk(t, 1)
+		d.SetSize(size)
+		leave := func(bytes int64) {
+			total, free, err := d.Space()
+			must(t, err)
+			d.SetSize(total - free + bytes)
+		}
+		open := func() *Node {
+			return openNode(t, others{d, size}, func(o *Options) { o.NoPrewrite = false })
+		}
+		leave(size / 5) // too little for slots
+		n := open()
+		wantWhole := func() {
+			t.Helper()
+			time.Sleep(4 * trimPause)
+			if got, want := n.ballast.size.Load(), atoll.ReservesFor(size).Admitted&^(atoll.BlockSize-1); got != want {
+				t.Fatalf("a ballast of %d bytes, want %d", got, want)
+			}
+		}
+		wantWhole()
+
+		leave(0)
+		must(t, n.Close())
+		n = open()
+		for i := 1; i <= 5; i++ {
+			leave(0)
+			wantErr(t, n.Create(bg(), testSeg(i), 1, 64|wire.Reserve), atoll.ErrNoSpace)
+			must(t, n.Create(bg(), testSeg(i), 1, 16|wire.Reserve|wire.Reclaim))
+			must(t, newWriter(testSeg(i), 1).append(n, 8))
+			must(t, n.Delete(bg(), testSeg(i), 1))
+		}
+		for i := 100; i < 100+2*statesTail; i++ { // the states file is rewritten on the way
+			leave(0)
+			must(t, n.Delete(bg(), testSeg(i), 1))
+		}
+
+		leave(size / 5)
+		wantWhole()
+	})
+}
+
+// On a large disk that fills gradually, the ballast is made and kept while the file system has
+// space of its own, also beyond the limit for admitted writes.
+func TestBallastIsKeptToTheEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := memDisk(t, 1)
+		d.SetSize(2 << 30)
+		n := openNode(t, others{d, 1 << 40}, func(o *Options) { o.NoPrewrite = false })
+		time.Sleep(trimPause + trimPause/2)
+		must(t, n.Create(bg(), testSeg(1), 1, 64|wire.Reserve|wire.Reclaim))
+		if got := n.ballast.size.Load(); got != ballastStep {
+			t.Fatalf("a ballast of %d bytes with 2 GiB free", got)
+		}
+		d.SetSize(maxBallast)
+		must(t, n.Create(bg(), testSeg(2), 1, 64|wire.Reserve|wire.Reclaim))
+		if got := ballastStep - n.ballast.size.Load(); got != 64*atoll.BlockSize {
+			t.Fatalf("%d bytes were released for a segment of 64 blocks", got)
+		}
+	})
+}
+
+// others is a disk of which other programs take what it does not have.
+type others struct {
+	host.FS
+	size int64
+}
+
+func (d others) Space() (total, free int64, err error) {
+	_, free, err = d.FS.Space()
+	return d.size, free, err
+}

@@ -1,0 +1,284 @@
+package replay
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
+)
+
+const (
+	// MaxLogBytes is the usual limit of a log.
+	MaxLogBytes = 64 << 20
+	// flushAfter is how long a change stays in the log without a flush by the client.
+	flushAfter = time.Second
+	// replayDepth is how many changes a replay has in flight.
+	replayDepth = 32
+)
+
+// Kind is what a change does.
+type Kind uint8
+
+// The kinds of change.
+const (
+	Write Kind = iota
+	Zero
+	Trim
+)
+
+// Change is a request that modifies a range.
+type Change struct {
+	Kind   Kind
+	Off, N int64
+	// Data of a write lies in Buf, which the log retains. If Buf is nil, the log makes a copy,
+	// of at most 8 MiB.
+	Data []byte
+	Buf  *host.Buffer
+}
+
+// Writer is what changes are sent to.
+type Writer interface {
+	WriteAt(ctx context.Context, p []byte, off int64, fua bool) error
+	Zero(ctx context.Context, off, n int64, punch, fua bool) error
+	Trim(ctx context.Context, off, n int64, fua bool) error
+}
+
+// Send makes the change, without FUA.
+func (c Change) Send(ctx context.Context, w Writer) error {
+	switch c.Kind {
+	case Write:
+		return w.WriteAt(ctx, c.Data, c.Off, false)
+	case Trim:
+		return w.Trim(ctx, c.Off, c.N, false)
+	}
+	return w.Zero(ctx, c.Off, c.N, true, false)
+}
+
+func (c Change) overlaps(o Change) bool { return c.Off < o.Off+o.N && o.Off < c.Off+c.N }
+
+func (c Change) cost() int64 { return max(int64(len(c.Data)), atoll.BlockSize) }
+
+// Memory bounds a log. A change counts as at least 4 KiB.
+type Memory interface {
+	Limit() int64
+	// Set is told how many bytes the log holds.
+	Set(bytes int64)
+}
+
+// Fixed is a Memory with a constant limit.
+type Fixed int64
+
+// Limit implements Memory.
+func (f Fixed) Limit() int64 { return int64(f) }
+
+// Set implements Memory.
+func (Fixed) Set(int64) {}
+
+// Log holds changes until they are flushed (A1). Its methods may be called concurrently.
+type Log struct {
+	memory Memory
+	dirty  chan struct{} // it is not empty
+	full   chan struct{} // it should be flushed now
+
+	mu struct {
+		monitor
+		changes  []Change
+		trimmed  uint64    // changes that have left
+		held     int64     // bytes of changes and running
+		running  []*Change // admitted; none overlap
+		flushErr error     // of the last background flush
+	}
+}
+
+// NewLog returns an empty log. It needs FlushInBackground to run.
+func NewLog(m Memory) *Log {
+	return &Log{memory: m, dirty: make(chan struct{}, 1), full: make(chan struct{}, 1)}
+}
+
+// Admit waits until a change overlaps no running one and fits; a single change always fits.
+// While the log is full and cannot be flushed, it returns the flush's error. After success the
+// caller sends the change and calls Keep or Drop.
+func (l *Log) Admit(ctx context.Context, c *Change) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for {
+		limit := l.memory.Limit()
+		fits := l.mu.held == 0 || l.mu.held+c.cost() <= limit
+		if !fits || l.mu.held > limit/2 {
+			notify(l.full)
+		}
+		switch {
+		case ctx.Err() != nil:
+			return errGaveUp(ctx.Err())
+		case !fits && l.mu.flushErr != nil:
+			return l.mu.flushErr
+		case fits && !slices.ContainsFunc(l.mu.running, func(o *Change) bool { return o.overlaps(*c) }):
+			l.hold(c.cost())
+			l.mu.running = append(l.mu.running, c)
+			return nil
+		}
+		l.mu.wait(ctx)
+	}
+}
+
+// Keep appends an admitted change.
+func (l *Log) Keep(c *Change) {
+	kept := *c
+	if c.Buf != nil {
+		c.Buf.Retain()
+	} else if c.Kind == Write {
+		kept.Buf = host.Alloc(len(c.Data))
+		kept.Data = kept.Buf.Bytes()
+		copy(kept.Data, c.Data)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.leave(c)
+	l.mu.changes = append(l.mu.changes, kept)
+	notify(l.dirty)
+}
+
+// Drop forgets an admitted change.
+func (l *Log) Drop(c *Change) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.leave(c)
+	l.hold(-c.cost())
+}
+
+// leave ends a change's turn. l.mu is held.
+func (l *Log) leave(c *Change) {
+	i := slices.Index(l.mu.running, c)
+	l.mu.running = slices.Delete(l.mu.running, i, i+1)
+	l.mu.wake()
+}
+
+// hold counts memory. l.mu is held.
+func (l *Log) hold(n int64) {
+	l.mu.held += n
+	l.memory.Set(l.mu.held)
+}
+
+// End returns the position behind the last change, and whether the log is empty.
+func (l *Log) End() (end uint64, empty bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.trimmed + uint64(len(l.mu.changes)), len(l.mu.changes) == 0
+}
+
+// Trim removes the changes before a position.
+func (l *Log) Trim(end uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if end <= l.mu.trimmed {
+		return
+	}
+	n := int(end - l.mu.trimmed)
+	for _, c := range l.mu.changes[:n] {
+		l.hold(-c.cost())
+		if c.Buf != nil {
+			c.Buf.Release()
+		}
+	}
+	l.mu.changes, l.mu.trimmed, l.mu.flushErr = slices.Delete(l.mu.changes, 0, n), end, nil
+	l.mu.wake()
+}
+
+// Clear removes all changes.
+func (l *Log) Clear() {
+	end, _ := l.End()
+	l.Trim(end)
+}
+
+// FlushInBackground keeps the log short until done is closed. flush is expected to call Trim.
+func (l *Log) FlushInBackground(done <-chan struct{}, flush func() error) {
+	defer l.setFlushErr(fmt.Errorf("flush the replay log: %w", atoll.ErrUnreachable))
+	for {
+		select {
+		case <-l.dirty:
+		case <-done:
+			return
+		}
+		select {
+		case <-l.full:
+		case <-time.After(flushAfter):
+		case <-done:
+			return
+		}
+		var err error
+		if _, empty := l.End(); !empty {
+			err = flush()
+		}
+		if l.setFlushErr(err); err != nil {
+			notify(l.dirty)
+			select {
+			case <-time.After(maxPause):
+			case <-done:
+			}
+		}
+	}
+}
+
+func (l *Log) setFlushErr(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.flushErr = err
+	l.mu.wake()
+}
+
+// Replay sends the changes in order and returns their number. Those that follow one another go
+// out together as long as none overlap. Nothing may change the log meanwhile (A4).
+func (l *Log) Replay(send func(Change) error) (int, error) {
+	l.mu.Lock()
+	all := l.mu.changes
+	l.mu.Unlock()
+	for rest := all; len(rest) > 0; {
+		n := 1
+		for n < min(len(rest), replayDepth) && !slices.ContainsFunc(rest[:n], rest[n].overlaps) {
+			n++
+		}
+		var g errgroup.Group
+		for _, c := range rest[:n] {
+			g.Go(func() error { return send(c) })
+		}
+		if err := g.Wait(); err != nil {
+			return 0, err
+		}
+		rest = rest[n:]
+	}
+	return len(all), nil
+}
+
+// monitor is a mutex with a condition whose waits can be cancelled.
+type monitor struct {
+	sync.Mutex
+	changed chan struct{} // nil if nobody waits
+}
+
+// wait returns after the next wake or at the end of ctx. The lock is held, except for the wait.
+func (m *monitor) wait(ctx context.Context) {
+	if m.changed == nil {
+		m.changed = make(chan struct{})
+	}
+	changed := m.changed
+	m.Unlock()
+	defer m.Lock()
+	select {
+	case <-changed:
+	case <-ctx.Done():
+	}
+}
+
+// wake ends all waits. The lock is held.
+func (m *monitor) wake() {
+	if m.changed != nil {
+		close(m.changed)
+		m.changed = nil
+	}
+}

@@ -1,0 +1,110 @@
+package route
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/mediaset"
+)
+
+// heirWait bounds what an heir may take to say that it is there.
+const heirWait = 2 * time.Second
+
+// ServerNamed finds the server that an operator means: by its host, the address of its API,
+// its name as a member, or the beginning of its process's id.
+func (rt *Router) ServerNamed(text string) (catalog.Process, error) {
+	var found []catalog.Process
+	var all []string
+	for _, p := range rt.cat.State().Processes {
+		if p.API == "" {
+			continue
+		}
+		all = append(all, p.API)
+		if p.ID.String() == text || p.API == text {
+			return p, nil
+		}
+		if p.Host == text || p.Member == text && text != "" || len(text) >= 6 && strings.HasPrefix(p.ID.String(), text) {
+			found = append(found, p)
+		}
+	}
+	slices.Sort(all)
+	hint := "the servers are " + strings.Join(all, ", ")
+	switch {
+	case text == "":
+		return catalog.Process{}, api.WithHint(fmt.Errorf("no server was named: %w", atoll.ErrInvalid), hint)
+	case len(found) == 0:
+		return catalog.Process{}, api.WithHint(fmt.Errorf("server %q: %w", text, atoll.ErrNotExist), hint)
+	case len(found) > 1:
+		return catalog.Process{}, api.WithHint(fmt.Errorf("%d servers are named %q: %w", len(found), text, atoll.ErrInvalid), "name one by its address: "+hint)
+	}
+	return found[0], nil
+}
+
+// Move makes another server the owner of a medium that this one has open, or nobody.
+func (rt *Router) Move(ctx context.Context, rec catalog.Medium, heir catalog.Process, force bool) (*atollv1.Volume, error) {
+	c, err := rt.Client(heir)
+	if err != nil {
+		return nil, err
+	}
+	asked, cancel := context.WithTimeout(api.Forwarding(ctx), heirWait)
+	_, err = c.Volumes.GetVolume(asked, connect.NewRequest(&atollv1.GetVolumeRequest{Name: rec.Name}))
+	cancel()
+	if err != nil {
+		return nil, fmt.Errorf("move %q: server %s (%s) refused it: %w", rec.Name, heir.Host, heir.API, err)
+	}
+	begun := time.Now()
+	if err := rt.volumes.HandOver(ctx, rec, heir.ID, force); err != nil {
+		return nil, fmt.Errorf("move %q to server %s: %w", rec.Name, heir.Host, err)
+	}
+	closed := time.Since(begun)
+	out, err := c.Volumes.GetVolume(api.Forwarding(ctx), connect.NewRequest(&atollv1.GetVolumeRequest{Name: rec.Name, Open: true}))
+	if err != nil {
+		return nil, fmt.Errorf("%q was closed here, but server %s failed to open it: %w", rec.Name, heir.Host, err)
+	}
+	rt.log.Info("medium moved", "medium", rec.ID, "name", rec.Name, "to", heir.Host, "closed", closed, "dur", time.Since(begun))
+	rt.note(ctx, catalog.Event{Kind: "medium", Text: "moved to server " + heir.Host + " (" + heir.API + ")", Object: rec.Name})
+	return out.Msg, nil
+}
+
+// LeaveAll hands the media in use over to other servers, as this one is about to stop. What
+// cannot be handed over is closed later.
+func (rt *Router) LeaveAll() {
+	ctx, cancel := context.WithTimeout(context.Background(), mediaset.StopTimeout)
+	defer cancel()
+	id := rt.session().ID()
+	given := map[atoll.UUID]int64{}
+	if _, others := controller.Heir(rt.cat.State(), id, given); !others {
+		return
+	}
+	told, done := context.WithTimeout(ctx, heirWait)
+	if err := rt.session().SetDuty(told, catalog.Duty{Leaving: true}); err != nil {
+		rt.log.Debug("others not told that this server leaves", "err", err)
+	}
+	done()
+	var wg sync.WaitGroup
+	for _, o := range rt.volumes.Handles() {
+		used := rt.volumes.InUse(o)
+		heir, ok := controller.Heir(rt.cat.State(), id, given)
+		if !used || !o.Usable() || !ok {
+			continue
+		}
+		given[heir.ID] += o.Work.Load() + 1
+		wg.Go(func() {
+			if _, err := rt.Move(ctx, o.Medium.Info(), heir, true); err != nil {
+				rt.log.Warn("medium not handed over; it is closed, and any server can open it", "medium", o.ID, "err", err)
+			}
+		})
+	}
+	wg.Wait()
+}

@@ -1,0 +1,223 @@
+package route
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/mediaset"
+)
+
+// openTry is how long Open waits for a medium to open here before it looks again whether
+// another server has become its primary.
+const openTry = time.Second
+
+// maxRaces is how often Open looks for the primary again after a medium has left under its hands.
+const maxRaces = 4
+
+// Request says who wants to do what with which medium.
+type Request struct {
+	Credential auth.Credential
+	Action     auth.Action
+	Kind       catalog.MediumKind
+
+	// Name is NAME, NAME@VERSION, or NAME@@IMPORT. The id of an import that is under way to a
+	// volume is also a credential for it.
+	Name string
+	// ID, unless zero, finds the medium in the place of NAME, which may have changed.
+	ID atoll.MediumID
+
+	Placement Placement
+	// Follows says that the gateway finds a file system or database again when it moves, so
+	// that a move need not wait for it. The users of a volume always have to.
+	Follows bool
+	// IgnoreImportLock opens a file system or database that an import has locked.
+	IgnoreImportLock bool
+}
+
+// ActionFor returns the action of a client that may do all that a name allows: it reads a
+// version, and writes a working state.
+func ActionFor(name string) auth.Action {
+	if _, version, _ := mediaset.SplitName(name); version != "" {
+		return auth.Read
+	}
+	return auth.Write
+}
+
+// Placement says where a medium is opened.
+type Placement int
+
+const (
+	// Balanced leaves a medium with its primary. One that has none is opened here, unless
+	// another server has much less to do.
+	Balanced Placement = iota
+	// PreferHere leaves a medium with its primary, and opens one that has none here.
+	PreferHere
+	// OnlyHere opens a medium here or fails. It is for requests that cannot be forwarded any more.
+	OnlyHere
+)
+
+// Local is a medium or a version that is open at this server. Call Leave when it is not needed
+// any more.
+type Local struct {
+	// Stay has the record, Leave and the Handle of a working state. For a file system or a
+	// database its Tenant is a *fs.FS or a *db.DB.
+	mediaset.Stay
+	// Device is set for a volume. mediaset.Set.Release of it is the same as Leave.
+	Device nbd.Device
+	// Info describes a version of a volume.
+	Info nbd.Info
+}
+
+// Open is how gateways reach a medium. It authenticates the client, finds the medium, checks
+// the client's permission, and then returns either the medium, opened here, or its primary.
+// Versions are always opened here.
+//
+// Nothing is opened, and no other server is asked, for a client that is refused. Permissions
+// that are withdrawn later do not close what was opened.
+func (rt *Router) Open(ctx context.Context, r Request) (*Local, *Remote, error) {
+	rec, err := rt.Find(ctx, r)
+	if err != nil {
+		return nil, nil, err
+	}
+	if _, version, _ := mediaset.SplitName(r.Name); version != "" || r.Placement == OnlyHere {
+		local, err := rt.openHere(ctx, rec, r)
+		return local, nil, err
+	}
+	for placed, races := r.Placement != Balanced, 0; ; {
+		remote, err := rt.OwnerOf(ctx, rec.ID)
+		if err != nil {
+			return nil, nil, err
+		}
+		if remote != nil {
+			remote.Rec = rec
+			return nil, remote, nil
+		}
+		if !placed && !rt.volumes.Has(rec.ID) {
+			if placed = true; rt.openElsewhere(ctx, rec.ID) {
+				continue
+			}
+		}
+		try, cancel := context.WithTimeout(ctx, openTry)
+		local, err := rt.openHere(try, rec, r)
+		cancel()
+		moved := errors.Is(err, mediaset.ErrMoved) && races < maxRaces
+		if moved {
+			races++
+		}
+		if !moved && !errors.Is(err, atoll.ErrTimeout) || ctx.Err() != nil {
+			return local, nil, err
+		}
+	}
+}
+
+// Find is the first half of Open, for requests that need no open medium: it returns the
+// medium's record if the client may take the action. Anonymous clients get auth.ErrAnonymous
+// whether the medium exists or not.
+func (rt *Router) Find(ctx context.Context, r Request) (catalog.Medium, error) {
+	who, err := rt.auth.Identify(ctx, r.Credential)
+	if err != nil {
+		return catalog.Medium{}, err
+	}
+	name, version, importID := mediaset.SplitName(r.Name)
+	if who.Anonymous() && !r.Credential.HasKey() && importID == "" {
+		return catalog.Medium{}, auth.ErrAnonymous
+	}
+	var rec catalog.Medium
+	if r.ID != 0 {
+		rec, err = rt.cat.Medium(ctx, r.ID)
+	} else {
+		rec, err = rt.volumes.FindAny(ctx, name)
+		if errors.Is(err, atoll.ErrNotExist) && r.Kind != catalog.KindVolume { // FindAny speaks of volumes
+			err = api.WithHint(fmt.Errorf("%s %q: %w", mediaset.KindName(r.Kind), name, atoll.ErrNotExist), fmt.Sprintf(`"atoll %s ls" lists those that exist`, r.Kind))
+		}
+	}
+	if who.Anonymous() && (errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid)) {
+		err = auth.ErrAnonymous
+	}
+	if err == nil && !rt.volumes.Importing(rec.ID, importID) {
+		err = rt.auth.Permit(who, r.Credential, r.Action, mediaset.KindName(r.Kind), rec)
+	}
+	if err == nil {
+		err = mediaset.RequireKind(rec, r.Kind)
+	}
+	if err == nil && version != "" && r.Action == auth.Write {
+		err = api.WithHint(fmt.Errorf("%s: versions are read-only: %w", r.Name, atoll.ErrReadOnly), "clone it, or write to the "+mediaset.KindName(r.Kind)+" itself")
+	}
+	if err != nil {
+		return catalog.Medium{}, err
+	}
+	return rec, nil
+}
+
+// openHere opens the medium of an authorized request at this server.
+func (rt *Router) openHere(ctx context.Context, rec catalog.Medium, r Request) (*Local, error) {
+	_, version, importID := mediaset.SplitName(r.Name)
+	if rec.Kind == catalog.KindVolume {
+		return rt.openVolume(ctx, rec, version, importID)
+	}
+	stay, err := rt.volumes.VisitRecord(ctx, rec, version)
+	if err == nil && !r.IgnoreImportLock {
+		err = stay.LeaveIfLocked()
+	}
+	if err != nil {
+		return nil, err
+	}
+	local := &Local{Stay: *stay}
+	if r.Follows && stay.Open != nil {
+		rt.volumes.Follow(stay.Open, 1)
+		local.Leave = func() {
+			rt.volumes.Follow(stay.Open, -1)
+			stay.Leave()
+		}
+	}
+	return local, nil
+}
+
+func (rt *Router) openVolume(ctx context.Context, rec catalog.Medium, version, importID string) (_ *Local, err error) {
+	local := &Local{Stay: mediaset.Stay{Rec: rec}}
+	if version != "" {
+		local.Device, local.Info, err = rt.volumes.OpenVersion(ctx, rec, version)
+	} else if local.Open, err = rt.volumes.OpenHere(ctx, rec, importID); err == nil {
+		local.Device = local.Open.Dev
+	}
+	if err != nil {
+		return nil, err
+	}
+	local.Leave = func() { rt.volumes.Release(local.Device) }
+	return local, nil
+}
+
+// openElsewhere has another server open a medium that nobody has, if that is the better
+// place, and reports whether it does.
+func (rt *Router) openElsewhere(ctx context.Context, id atoll.MediumID) bool {
+	st := rt.cat.State()
+	p := st.Processes[controller.Place(st, rt.session().ID())]
+	if p.ID == rt.session().ID() || p.API == "" {
+		return false
+	}
+	rec, err := rt.cat.Medium(ctx, id)
+	if err != nil || rec.State != catalog.MediumLive {
+		return false
+	}
+	c, err := rt.Client(p)
+	if err == nil {
+		ctx, cancel := context.WithTimeout(api.Forwarding(ctx), atoll.RequestTimeout)
+		defer cancel()
+		_, err = c.Volumes.GetVolume(ctx, connect.NewRequest(&atollv1.GetVolumeRequest{Name: rec.Name, Open: true}))
+	}
+	if err != nil {
+		rt.log.Info("medium not opened on the least loaded server", "medium", id, "server", p.Host, "err", err)
+	}
+	return err == nil
+}

@@ -1,0 +1,73 @@
+package route
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/http"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/listen"
+)
+
+// Remote is another server as the primary of a medium. It trusts this server to have authorized
+// what it sends. Calls and connections to it fail within LeaseGrace of the end of its lease.
+type Remote struct {
+	*api.Client
+	Process catalog.Process
+	// Rec is the medium. Only Router.Open sets it.
+	Rec    catalog.Medium
+	router *Router
+}
+
+// Dial connects to the gateway with an ALPN name at the primary. The result is a *tls.Conn.
+func (r *Remote) Dial(ctx context.Context, alpn string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, listen.HandshakeTimeout)
+	defer cancel()
+	raw, err := host.TCP{}.Dial(ctx, r.Process.Wire)
+	if err != nil {
+		return nil, err
+	}
+	raw = r.router.leases.bind(serverOf(&r.Process), raw)
+	conf := r.router.identity.ClientTLS("")
+	conf.NextProtos = []string{alpn}
+	conn := tls.Client(raw, conf)
+	if err := conn.HandshakeContext(ctx); err != nil {
+		_ = raw.Close() // there is a worse error
+		return nil, fmt.Errorf("greet %s: %v: %w", r.Process.Wire, err, atoll.ErrUnreachable)
+	}
+	return conn, nil
+}
+
+// Dialer returns Dial for one ALPN name.
+func (r *Remote) Dialer(alpn string) func(context.Context) (net.Conn, error) {
+	return func(ctx context.Context) (net.Conn, error) { return r.Dial(ctx, alpn) }
+}
+
+// Proxy has the primary answer an HTTP request on behalf of its caller, also one that switches
+// protocols. If the primary does not answer, fail gets an ErrUnreachable and answers instead;
+// whether the request was carried out is unknown then.
+func (r *Remote) Proxy(w http.ResponseWriter, req *http.Request, fail func(error)) {
+	r.Client.ProxyOr(w, req, fail)
+}
+
+// Client returns a client of another server's API whose connections end with its lease.
+func (rt *Router) Client(p catalog.Process) (*api.Client, error) {
+	id, l := serverOf(&p), rt.leases
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	peer := l.peer(id)
+	if peer.client == nil {
+		c, err := api.NewClient("https://"+p.API, api.Credential{}, rt.identity.ClientTLS(""))
+		if err != nil {
+			return nil, err
+		}
+		c.WrapConnections(func(conn net.Conn) net.Conn { return l.bind(id, conn) })
+		peer.client = c
+	}
+	return peer.client, nil
+}

@@ -1,0 +1,53 @@
+package route
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/pki"
+)
+
+// Options are what a router needs.
+type Options struct {
+	Catalog  *catalog.Catalog
+	Media    *mediaset.Set
+	Peers    *member.Peers
+	Auth     *auth.Service
+	Identity *pki.Identity // shown to other servers
+	// Session returns the server's present session.
+	Session func() *catalog.Session
+	// Note records an event.
+	Note func(context.Context, catalog.Event)
+	Log  *slog.Logger
+}
+
+// Router finds the primary of a medium and reaches it. Its methods may be called concurrently.
+type Router struct {
+	cat        *catalog.Catalog
+	volumes    *mediaset.Set
+	neighbours *member.Peers
+	identity   *pki.Identity
+	session    func() *catalog.Session
+	note       func(context.Context, catalog.Event)
+	auth       *auth.Service
+	leases     *leases
+	log        *slog.Logger
+}
+
+// New returns a router. The caller closes it.
+func New(o Options) *Router {
+	return &Router{
+		cat: o.Catalog, volumes: o.Media, neighbours: o.Peers, identity: o.Identity, session: o.Session, note: o.Note,
+		auth: o.Auth, leases: newLeases(o.Catalog), log: o.Log,
+	}
+}
+
+// Close ends all connections to other servers.
+func (rt *Router) Close() error {
+	rt.leases.close()
+	return nil
+}

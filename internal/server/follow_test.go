@@ -1,0 +1,109 @@
+package server
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
+)
+
+// remoteFollower opens a volume at primary and returns its follower at gateway.
+func remoteFollower(t *testing.T, gateway, primary *Server, name string) *nbdfront.Follower {
+	create(t, gateway, name, "writeback")
+	dialNBD(t, primary, name)
+	dialNBD(t, gateway, name)
+	o, _ := hosted(primary, name)
+	return gateway.nbd.FollowerOf(o.ID)
+}
+
+func TestFollowerRetries(t *testing.T) {
+	t.Parallel()
+	first, second := pair(t, Options{})
+	ctx := t.Context()
+	read := func(t *testing.T, f *nbdfront.Follower, want string) {
+		t.Helper()
+		got := make([]byte, len(want))
+		if err := f.Read(ctx, got, 0); err != nil || string(got) != want {
+			t.Errorf("read %q, %v, want %q", got, err, want)
+		}
+	}
+	cut := func(t *testing.T, f *nbdfront.Follower) {
+		second.volumes.Disconnect(f.Rec.Name)
+		eventually(t, "the connection has ended", f.At.Load().Gone)
+	}
+
+	t.Run("not after a lost reply", func(t *testing.T) {
+		f := remoteFollower(t, first, second, "lost")
+		calls := 0
+		err := f.Change(ctx, func(at *nbdfront.Spot) error {
+			if err := at.Write(ctx, nil, []byte("older"), 0, true); err != nil {
+				return err
+			}
+			if calls++; calls > 1 {
+				return nil
+			}
+			if err := dialNBD(t, second, "lost").WriteAt(ctx, []byte("newer"), 0, true); err != nil {
+				t.Fatal(err)
+			}
+			moveTo(t, first, "lost", first)
+			return atoll.ErrUnreachable
+		})
+		if err == nil || calls != 1 || !f.Lost.Load() {
+			t.Errorf("made %d times: %v; disconnected: %t", calls, err, f.Lost.Load())
+		}
+		got := make([]byte, 5)
+		if err := dialNBD(t, first, "lost").ReadAt(ctx, got, 0); err != nil || string(got) != "newer" {
+			t.Errorf("read %q, %v, want the later write", got, err)
+		}
+	})
+	t.Run("after a refusal that comes when others have moved on", func(t *testing.T) {
+		f := remoteFollower(t, first, second, "late")
+		moved := false
+		err := f.Change(ctx, func(at *nbdfront.Spot) error {
+			if !moved {
+				moved = true
+				moveTo(t, first, "late", first)
+				read(t, f, "\x00")
+			}
+			return at.Write(ctx, nil, []byte("late"), 0, false)
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		read(t, f, "late")
+	})
+	t.Run("at the same primary when nothing was under way", func(t *testing.T) {
+		f := remoteFollower(t, first, second, "idle")
+		if err := f.Write(ctx, nil, []byte("kept"), 0, false); err != nil {
+			t.Fatal(err)
+		}
+		cut(t, f)
+		dialNBD(t, first, "idle")
+		read(t, f, "kept")
+		cut(t, f)
+		if err := f.Write(ctx, nil, []byte("more"), 0, false); err != nil {
+			t.Fatal(err)
+		}
+	})
+	t.Run("without waiting for a successor of a primary that stays", func(t *testing.T) {
+		f := remoteFollower(t, first, second, "stays")
+		last := f.At.Load()
+		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+		if at, err := f.Seek(ctx, last, nil); err != nil || at != last {
+			t.Errorf("the follower has left its primary: %v", err)
+		}
+	})
+	t.Run("not when the primary has dropped unflushed writes", func(t *testing.T) {
+		f := remoteFollower(t, first, second, "dropped")
+		o, _ := hosted(second, "dropped")
+		o.Medium.Doubt()
+		second.volumes.Drop(o)
+		<-o.Ended
+		if err := f.Flush(ctx); err == nil || !f.Lost.Load() {
+			t.Errorf("flush: %v; disconnected: %t", err, f.Lost.Load())
+		}
+	})
+}

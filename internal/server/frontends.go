@@ -1,0 +1,62 @@
+package server
+
+import (
+	"context"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/frontend"
+	curvefront "github.com/atollstore/atoll/internal/frontend/curve"
+	filesfront "github.com/atollstore/atoll/internal/frontend/files"
+	mimeifront "github.com/atollstore/atoll/internal/frontend/mimei"
+	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
+	redisfront "github.com/atollstore/atoll/internal/frontend/redis"
+	"github.com/atollstore/atoll/internal/listen"
+)
+
+// newFrontends returns the gateways in the order in which they start. The server keeps a field
+// for those that it has to ask something: addresses, or the control API's calls on mounts.
+func (s *Server) newFrontends() []frontend.Frontend {
+	c := s.cfg
+	s.nbd = nbdfront.New(nbdfront.Config{
+		Addr: s.nbdTCP(), Socket: s.nbdSocket(), Reach: s.self.Reach, Login: loginChoice(c.NBDAuth), TLSCert: c.TLSCert, TLSKey: c.TLSKey, TLSCA: c.TLSCA,
+	})
+	s.redis = redisfront.New(redisfront.Config{Addr: c.Redis, Optional: c.origins["redis"] == "default"})
+	s.files = filesfront.New(filesfront.Config{Dir: s.home.Path(), Demo: s.opts.Demo})
+	return []frontend.Frontend{
+		s.nbd,
+		s.redis,
+		s.files,
+		mimeifront.New(mimeifront.Config{Origins: c.Origins}),
+		curvefront.New(curvefront.Config{
+			Trust: c.curveTrusts(), RootPassword: c.CurveRoot, AnySizes: c.CurveSizes == "any", PreciseOpen: c.CurveOpen, DefaultLimits: c.CurveLimit,
+		}),
+	}
+}
+
+// startFrontends starts the gateways. The HTTP routes that they add are served by serveAPI.
+func (s *Server) startFrontends(ctx, _ context.Context) error {
+	listeners := listen.NewSet(listen.Options{Members: s.members, TLS: s.home.Identity.OpenTLS(), MaxConnections: s.cfg.MaxConnections, Log: s.log})
+	s.onStop(listeners.Close)
+	s.env = &frontend.Env{
+		Router: s.router, Auth: s.logins, Listen: listeners, Memory: s.memory, Control: frontend.NewControl(s.control), Media: s.volumes, Catalog: s.cat,
+		Identity: s.home.Identity, Session: s.session, Route: func(m api.Mount) { s.routes = append(s.routes, m) },
+		Gateway: s.cfg.has("gateway"), Version: s.opts.Version, Group: &s.wg, Log: s.log, Registry: s.reg,
+	}
+	for _, f := range s.frontends {
+		if err := f.Start(ctx, s.env); err != nil {
+			return err
+		}
+		s.onStop(f.Close)
+		if d, ok := f.(frontend.Drainer); ok {
+			s.drainers = append(s.drainers, d)
+		}
+	}
+	return nil
+}
+
+func (s *Server) nbdSocket() string {
+	if s.cfg.NBDSocket != "" {
+		return s.cfg.NBDSocket
+	}
+	return s.home.Path("nbd.sock")
+}

@@ -1,0 +1,71 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/health"
+	"github.com/atollstore/atoll/internal/listen"
+	"github.com/atollstore/atoll/web"
+)
+
+// serveAPI opens the control API.
+func (s *Server) serveAPI(context.Context, context.Context) error {
+	b := s.control
+	o := api.Options{Backend: b, Token: s.home.Token, Log: s.log, Mounts: s.routes, Console: web.Handler(),
+		Metrics: health.MetricsHandler(s.reg, s.cfg.PrivateMetrics)}
+	if s.opts.Faults {
+		o.Demo = b
+	}
+	tcp, unix := api.NewHandlers(o)
+	l, err := s.env.Listen.Public(s.cfg.Listen, listen.HTTP)
+	if err != nil {
+		return api.WithHint(fmt.Errorf("api: %w", err), "is another server running? --listen HOST:PORT chooses another address")
+	}
+	s.apiAddr = l.Addr().String()
+	s.serveHTTP(l, tcp)
+	sockets := []string{s.Socket()}
+	if err := os.MkdirAll(api.RuntimeDir(), 0o700); err == nil && api.CheckPrivate(api.RuntimeDir()) == nil {
+		sockets = append(sockets, api.DefaultSocket())
+	}
+	for i, path := range sockets {
+		l, err := s.env.Listen.Public("unix:"+path, listen.Raw)
+		if err != nil && i > 0 {
+			s.log.Info("default socket is in use by another server; use the socket in this server's data directory", "socket", path, "own", s.Socket())
+			continue
+		}
+		if err != nil {
+			return fmt.Errorf("api: %w", err)
+		}
+		s.serveHTTP(l, unix)
+	}
+	return nil
+}
+
+// serveHTTP serves h on l until Stop.
+func (s *Server) serveHTTP(l *listen.Listener, h http.Handler) {
+	srv := &http.Server{
+		Handler: h, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
+		ConnState: l.ConnState, ConnContext: l.ConnContext, ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
+	}
+	s.https = append(s.https, srv)
+	s.wg.Go(func() {
+		if err := srv.Serve(l); !errors.Is(err, http.ErrServerClosed) {
+			s.fail(fmt.Errorf("serve api on %v: %w", l.Addr(), err))
+		}
+	})
+	s.onStop(func() error {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		if err := srv.Shutdown(ctx); err != nil {
+			return srv.Close()
+		}
+		return nil
+	})
+}

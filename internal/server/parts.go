@@ -1,0 +1,102 @@
+package server
+
+import (
+	"context"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/health"
+	"github.com/atollstore/atoll/internal/maintenance"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/route"
+	"github.com/atollstore/atoll/internal/service"
+)
+
+// This file makes the parts of a server, and gives each what it needs of the others.
+
+// control is the whole control API: each part serves the calls that concern it.
+type control struct {
+	*service.Backend
+	*member.Membership
+	*health.Monitor
+	*auth.Service
+	api.FileMounts
+}
+
+var _ api.Backend = (*control)(nil)
+
+func (s *Server) newMembership() {
+	s.neighbours = member.NewPeers(s.home.Identity)
+	s.membership = member.New(member.Options{
+		Config: s.self, Home: s.home, Peers: s.neighbours, Session: s.session, Leads: s.leads, Note: s.events.Note, Fail: s.fail,
+		Rekey: func(ctx context.Context) error { return s.logins.Keys.Reload(ctx, s.cat) },
+		Group: &s.wg, Log: s.log, Metrics: s.metrics.catalog,
+		Demo: s.opts.Demo, Offline: s.opts.offline, Level: s.opts.level, EtcdQuota: s.opts.etcdQuota, RenewEvery: s.opts.renewLook,
+	})
+}
+
+func (s *Server) newDisks() {
+	s.disks = disks.New(disks.Options{
+		Catalog: s.cat, Nodes: s.nodes, Home: s.home, Session: s.session, Cluster: s.cluster.ID, Addr: s.self.Reach(s.members.Addr()), Rack: s.cfg.Rack,
+		Paths: s.cfg.disks(), Configured: s.cfg.Disks, DiskLimit: s.cfg.DiskLimit, Spare: s.cfg.Spare, Memory: s.memory, Faults: s.opts.Faults,
+		Background: s.users, Log: s.log, Metrics: s.metrics.node,
+	})
+}
+
+// openVolumes makes the set of open media and all that works on it.
+func (s *Server) openVolumes(_, bg context.Context) error {
+	s.volumes = mediaset.New(mediaset.Options{
+		Catalog: s.cat, Nodes: s.nodes, Session: s.session, Note: s.events.Note, Stopping: s.stopping, Memory: s.memory, Demo: s.opts.Demo,
+		Background: s.users, Log: s.log, Registry: s.reg, MediumMetrics: s.metrics.medium, StreamMetrics: s.metrics.stream,
+	})
+	s.onStop(s.volumes.Close)
+	s.wg.Go(func() { s.volumes.Tidy(bg) })
+	s.wg.Go(func() { s.volumes.Tally(bg) })
+	s.onStop(s.neighbours.Close)
+	s.logins = auth.New(s.cat, s.home.Identity)
+	s.router = route.New(route.Options{
+		Catalog: s.cat, Media: s.volumes, Peers: s.neighbours, Auth: s.logins, Identity: s.home.Identity, Session: s.session, Note: s.events.Note, Log: s.log,
+	})
+	s.onStop(s.router.Close)
+	s.frontends = s.newFrontends()
+	s.newControl()
+	s.onStop(s.control.Backend.Close)
+	if s.opts.offline {
+		return nil
+	}
+	s.worker = maintenance.New(maintenance.Options{
+		Catalog: s.cat, Nodes: s.nodes, Media: s.volumes, Client: s.router.Client, Versions: s.control.Backend, StepAuthorities: s.membership.StepAuthorities,
+		Leads: s.leads, Note: s.events.Note, Fail: s.fail, Stopping: s.stopping, Log: s.log, Registry: s.reg,
+		RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, Demo: s.opts.Demo,
+	})
+	s.wg.Go(func() { s.worker.Run(bg) })
+	s.wg.Go(func() { s.volumes.Weigh(bg, s.opts.weighEvery) })
+	return nil
+}
+
+func (s *Server) newControl() {
+	s.monitor = health.New(health.Options{
+		Catalog: s.cat, Nodes: s.nodes, Membership: s.membership, Disks: s.disks, Media: s.volumes, Router: s.router,
+		Session: s.session, Leads: s.leads, Note: s.events.Note, Group: &s.wg, Log: s.log, Registry: s.reg,
+		Data: s.cfg.Data, Listen: s.cfg.Listen, Replicas: s.cfg.Replicas, Level: s.opts.level,
+		ExternalEtcd: len(s.cfg.Etcd) > 0, CurveTrusts: s.cfg.curveTrusts(), Demo: s.opts.Demo,
+	})
+	b := service.New(service.Options{
+		Catalog: s.cat, Media: s.volumes, Router: s.router, Disks: s.disks, Health: s.monitor, Auth: s.logins,
+		URLs: s.nbd.URLs, Settings: s.cfg.settingMessages, Session: s.session, Note: s.events.Note,
+		Stopping: s.stopping, Group: &s.wg, Background: s.users, Log: s.log,
+		Node: s.cfg.has("node"), Gateway: s.cfg.has("gateway"), Replicas: s.cfg.Replicas, RepairFrom: s.cfg.RepairFrom, TrashKeep: s.cfg.TrashKeep,
+		Version: s.opts.Version, Demo: s.opts.Demo,
+	})
+	s.control = &control{Backend: b, Membership: s.membership, Monitor: s.monitor, Service: s.logins, FileMounts: s.files}
+}
+
+func (c *Config) settingMessages() (out []*atollv1.Setting) {
+	for _, s := range c.Settings() {
+		out = append(out, &atollv1.Setting{Key: s.Key, Value: s.Value, Origin: s.Origin})
+	}
+	return out
+}

@@ -1,0 +1,447 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"sort"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/health"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/route"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// Options are what a backend needs.
+type Options struct {
+	Catalog *catalog.Catalog
+	Media   *mediaset.Set
+	Router  *route.Router
+	Disks   *disks.Set
+	Health  *health.Monitor
+	Auth    *auth.Service
+	// URLs lists the NBD addresses of an export; with keys, they open it for anyone.
+	URLs func(r catalog.Medium, export string, keys bool) []string
+	// Settings lists the server's settings.
+	Settings func() []*atollv1.Setting
+	// Session returns the server's present session.
+	Session func() *catalog.Session
+	// Note records an event.
+	Note func(context.Context, catalog.Event)
+	// Stopping is closed when the server begins to stop. Group counts goroutines that end then.
+	Stopping   <-chan struct{}
+	Group      *sync.WaitGroup
+	Background *qos.Background
+	Log        *slog.Logger
+
+	Node, Gateway bool          // roles of the server
+	Replicas      int           // default for new media; 0: by the number of nodes
+	RepairFrom    time.Duration // how long a node is down before it counts as lost
+	TrashKeep     time.Duration // 0: removed media are deleted at once
+	Version       string
+	Demo          bool
+}
+
+// Backend does what the control API asks for about media, names, users and nodes. Its
+// methods may be called concurrently.
+type Backend struct {
+	opts     Options
+	cat      *catalog.Catalog
+	volumes  *mediaset.Set
+	router   *route.Router
+	disks    *disks.Set
+	monitor  *health.Monitor
+	logins   *auth.Service
+	rpcs     rpcTable
+	tasks    *taskSet
+	groups   *groupSet
+	session  func() *catalog.Session
+	note     func(context.Context, catalog.Event)
+	stopping <-chan struct{}
+	wg       *sync.WaitGroup
+	log      *slog.Logger
+}
+
+var _ api.DemoBackend = (*Backend)(nil)
+
+// New returns a backend without tasks.
+func New(o Options) *Backend {
+	return &Backend{
+		opts: o, cat: o.Catalog, volumes: o.Media, router: o.Router, disks: o.Disks, monitor: o.Health, logins: o.Auth,
+		rpcs: newRPCTable(allRPCs()), tasks: newTaskSet(), groups: newGroupSet(), session: o.Session, note: o.Note, stopping: o.Stopping, wg: o.Group, log: o.Log,
+	}
+}
+
+// Close cancels the tasks and waits for them.
+func (b *Backend) Close() error { return b.tasks.close() }
+
+// Nodes implements api.Backend.
+func (b *Backend) Nodes(context.Context) ([]*atollv1.Node, error) {
+	local := map[atoll.NodeID]*disks.Disk{}
+	for _, k := range b.disks.List() {
+		local[k.Record.ID] = k
+	}
+	var out []*atollv1.Node
+	st := b.cat.State()
+	for _, n := range st.Nodes {
+		m := &atollv1.Node{
+			Id: uint32(n.ID), State: string(n.State), Up: n.Up && !n.Report.Silent, Condition: disks.Condition(n), Host: n.Host, Rack: n.Rack, Address: n.Addr,
+			Process: n.Process.String(), Disk: n.Disk.String(), TotalBytes: n.Report.Total, FreeBytes: n.Report.Free,
+			Segments: int32(n.Report.Segments), OpenSegments: int32(n.Report.Open), Errors: n.Report.Errors,
+			AppendP99: durationpb.New(n.Report.P99),
+		}
+		if k := local[n.ID]; k != nil {
+			m.Path = k.Path
+			if k.Fate != "" {
+				m.Condition, m.Up = k.Fate, k.Node != nil
+			}
+		}
+		out = append(out, m)
+	}
+	moves(st, out)
+	sort.Slice(out, func(i, j int) bool { return out[i].Id < out[j].Id })
+	return out, nil
+}
+
+// Config implements api.Backend.
+func (b *Backend) Config(context.Context) ([]*atollv1.Setting, error) { return b.opts.Settings(), nil }
+
+// defaultReplicas is what a volume gets that asks for nothing.
+func (b *Backend) defaultReplicas() int {
+	return controller.DefaultCopies(b.cat.State(), b.opts.Replicas)
+}
+
+// CreateVolume implements api.Backend.
+func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeRequest) (*atollv1.Volume, error) {
+	if err := catalog.ValidateName(r.Name); err != nil {
+		return nil, err
+	}
+	kind, err := mediaset.ParseKind(r.Kind)
+	if err != nil {
+		return nil, err
+	}
+	if kind != catalog.KindVolume && r.SizeBytes == 0 {
+		r.SizeBytes = atoll.MaxVolumeSize // addresses; they take no room
+	}
+	if err := volume.CheckSize(r.SizeBytes); err != nil {
+		return nil, err
+	}
+	if r.Owner != "" {
+		if err := catalog.CheckUserName(r.Owner); err != nil {
+			return nil, err
+		}
+	}
+	limits, err := mediaset.ChangeLimits(qos.Limits{}, r.Limits)
+	if err != nil {
+		return nil, err
+	}
+	policy, err := b.redundancy(r.Redundancy, int(r.Replicas))
+	if err != nil {
+		return nil, err
+	}
+	m := catalog.Medium{
+		Name: r.Name, Kind: kind, State: catalog.MediumLive, Owner: cmp.Or(r.Owner, catalog.Root), Size: r.SizeBytes,
+		Created: time.Now().UTC(),
+	}
+	asked := settings.Settings{Cache: settings.CacheMode(r.Cache), Description: r.Description, Redundancy: policy, Limits: limits}
+	if err := settings.Create(&m, asked, r.Properties); err != nil {
+		return nil, err
+	}
+	if err := b.checkParent(ctx, r.Name, r.NoParents); err != nil {
+		return nil, err
+	}
+	api.NoteKind(ctx, mediaset.KindName(kind))
+	defer b.volumes.Timed("create")()
+	rec, err := medium.Create(ctx, b.volumes.MediumOptions(), m)
+	if err != nil {
+		return nil, mediaset.Named(mediaset.Taken("create "+mediaset.KindName(kind), r.Name, err), m)
+	}
+	return b.describe(rec), nil
+}
+
+// checkReplicas refuses more copies than there are nodes to hold them.
+func (b *Backend) checkReplicas(n int) error {
+	if n < 1 || n > atoll.MaxCopies {
+		return fmt.Errorf("%d replicas: want 1 to %d: %w", n, atoll.MaxCopies, atoll.ErrInvalid)
+	}
+	if have := b.ActiveNodes(); n > have {
+		return api.WithHint(fmt.Errorf("%d replicas need as many nodes, there are %d: %w", n, have, atoll.ErrInvalid),
+			"use fewer replicas or add nodes")
+	}
+	return nil
+}
+
+// Volumes lists block volumes for Curve's gateway.
+func (b *Backend) Volumes(ctx context.Context, after string, limit int) ([]*atollv1.Volume, error) {
+	return b.listMedia(ctx, "", after, limit)
+}
+
+// Media implements api.Backend.
+func (b *Backend) Media(ctx context.Context, what, after string, limit int) ([]*atollv1.Volume, error) {
+	out, err := b.listMedia(ctx, what, after, limit)
+	if err == nil {
+		b.addRemoteUsage(ctx, &atollv1.ListVolumesRequest{Kind: what, After: after, Limit: int32(limit)}, out)
+	}
+	return out, err
+}
+
+// listMedia lists a page of media without asking other servers.
+func (b *Backend) listMedia(ctx context.Context, what, after string, limit int) ([]*atollv1.Volume, error) {
+	kind, err := mediaset.ParseKind(what)
+	if err != nil {
+		return nil, err
+	}
+	var out []*atollv1.Volume
+	g := b.glance()
+	for len(out) < limit {
+		recs, err := b.cat.Media(ctx, after, limit)
+		if err != nil {
+			return nil, err
+		}
+		for _, r := range recs {
+			if r.Kind == kind && r.State == catalog.MediumLive && len(out) < limit {
+				out = append(out, b.describeAt(g, r))
+			}
+		}
+		if len(recs) < limit {
+			break
+		}
+		after = recs[len(recs)-1].Name
+	}
+	return out, b.nameServers(ctx, out)
+}
+
+// nameServers fills in which servers own media.
+func (b *Backend) nameServers(ctx context.Context, media []*atollv1.Volume) error {
+	ids := make([]atoll.MediumID, 0, len(media))
+	for _, v := range media {
+		id, err := atoll.ParseMediumID(v.Id)
+		if err != nil {
+			return err
+		}
+		ids = append(ids, id)
+	}
+	heads, err := b.cat.HeadsOf(ctx, ids)
+	if err != nil {
+		return err
+	}
+	for i, v := range media {
+		v.ServedBy, v.Server = b.servedBy(heads[ids[i]])
+	}
+	return nil
+}
+
+// servedBy tells whose a head is: the id of the process, and what people call the server.
+// Both are empty when nobody has the medium open.
+func (b *Backend) servedBy(h catalog.Head) (id, name string) {
+	all := b.cat.State().Processes
+	p, alive := all[h.Process]
+	if !alive {
+		return "", ""
+	}
+	for _, q := range all {
+		if q.Host == p.Host && q.ID != p.ID && p.API != "" {
+			return p.ID.String(), p.API
+		}
+	}
+	return p.ID.String(), p.Host
+}
+
+func (b *Backend) findWorkingState(ctx context.Context, name string, _ *atollv1.GetVolumeRequest) (catalog.Medium, error) {
+	name, spec, err := mediaset.SplitSpec(name)
+	if err == nil && !spec.IsZero() {
+		err = api.WithHint(fmt.Errorf("volume %q: a version was named: %w", name, atoll.ErrInvalid), "\"atoll volume versions "+name+"\" shows its versions")
+	}
+	if err != nil {
+		return catalog.Medium{}, err
+	}
+	return b.volumes.FindAny(ctx, name)
+}
+
+// getVolumeHere is Volume at the primary, or at any server if that does not answer.
+func (b *Backend) getVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.GetVolumeRequest) (*atollv1.Volume, error) {
+	if r.Open {
+		o, err := b.volumes.Acquire(ctx, rec)
+		if err != nil {
+			return nil, err
+		}
+		defer b.volumes.Put(o)
+	}
+	v := b.describe(rec)
+	if rec.Parent != nil {
+		v.Parent, v.KeptBytes = b.parentName(ctx, *rec.Parent), b.keptFor(ctx, rec)
+	}
+	if h, err := b.cat.Head(ctx, rec.ID); err == nil {
+		v.ServedBy, v.Server = b.servedBy(h)
+	}
+	return v, nil
+}
+
+// parentName is NAME@VERSION of what a clone began as, with the parent's id if
+// it has no name any more.
+func (b *Backend) parentName(ctx context.Context, p catalog.Parent) string {
+	m, err := b.cat.Medium(ctx, p.Medium)
+	if err != nil || m.State != catalog.MediumLive {
+		return fmt.Sprintf("%v@%d", p.Medium, p.Version)
+	}
+	for _, o := range b.volumes.Handles() {
+		if o.ID != p.Medium || !o.Usable() {
+			continue
+		}
+		st := o.State()
+		if v := st.Find(p.Version); v != nil && !v.Hidden() {
+			return m.Name + "@" + mediaset.VersionLabel(*v)
+		}
+	}
+	return fmt.Sprintf("%s@%d", m.Name, p.Version)
+}
+
+// glance is what this server has open, looked at once for many volumes.
+type glance struct {
+	connections map[string]int32 // by export
+	open        map[atoll.MediumID]*mediaset.Handle
+	keys        bool // addresses come with keys, where the gateway asks for them
+}
+
+func (b *Backend) glance() glance {
+	g := glance{connections: map[string]int32{}, open: map[atoll.MediumID]*mediaset.Handle{}}
+	for _, c := range b.volumes.NBDConnections() {
+		g.connections[c.Export]++
+	}
+	for _, o := range b.volumes.Handles() {
+		g.open[o.ID] = o
+	}
+	return g
+}
+
+// describe is all that is known of a volume without asking anyone, for someone who
+// may use it.
+func (b *Backend) describe(r catalog.Medium) *atollv1.Volume {
+	g := b.glance()
+	g.keys = true
+	return b.describeAt(g, r)
+}
+
+func (b *Backend) describeAt(g glance, r catalog.Medium) *atollv1.Volume {
+	s := settings.Of(r)
+	v := &atollv1.Volume{
+		Id: r.ID.String(), Name: r.Name, SizeBytes: r.Size, Replicas: int32(s.Redundancy.Replicas), Redundancy: s.Redundancy.Redundancy(), Cache: string(s.Cache),
+		Created: timestamppb.New(r.Created), Owner: r.Owner, Urls: b.mediumURLs(r, g.keys), Description: s.Description,
+		Connections: g.connections[r.Name], Properties: settings.Properties(r), Limits: mediaset.LimitsMessage(s.Limits), Schedule: s.Schedule, Kind: string(r.Kind), QuotaBytes: s.Quota,
+	}
+	if r.Kind != catalog.KindVolume {
+		v.SizeBytes = 0 // only addresses
+	}
+	if r.Parent != nil {
+		v.Parent = fmt.Sprintf("%v@%d", r.Parent.Medium, r.Parent.Version)
+	}
+	v.Attachments = attachmentMessages(mediaset.Attachments(r), g.open[r.ID])
+	if r.Trash != nil {
+		v.Expires = timestamppb.New(r.Trash.Expires)
+	}
+	if o := g.open[r.ID]; o != nil && o.Usable() {
+		size := v.SizeBytes
+		describeOpen(v, o)
+		if r.Kind != catalog.KindVolume {
+			v.SizeBytes = size
+		}
+	}
+	return v
+}
+
+// describeOpen adds what only an open volume tells.
+func describeOpen(v *atollv1.Volume, o *mediaset.Handle) {
+	ms, vs, st := o.Medium.Stats(), o.Volume.Stats(), o.State()
+	v.Open, v.Epoch, v.SizeBytes = true, uint64(ms.Epoch), o.Volume.Size()
+	v.MappedBytes = proto.Int64(vs.MappedBlocks * atoll.BlockSize)
+	// What open segments hold since before the mark is in neither of the two, but all
+	// that lives is in some segment.
+	v.LogBytes, v.LiveBytes, v.Segments = proto.Int64(max(ms.Stored+ms.Log, ms.Live)), proto.Int64(ms.Live), proto.Int32(int32(ms.Segments))
+	v.CodedBytes, v.RawBytes = proto.Int64(ms.Coded), proto.Int64(ms.Raw)
+	v.ReclaimableBytes, v.ShortSegments = proto.Int64(ms.Reclaimable), proto.Int32(int32(ms.Unverified))
+	seen := mediaset.Visible(st)
+	v.Release, v.Versions, v.Last = proto.Uint64(st.Release), proto.Int32(int32(len(seen))), proto.Uint64(0)
+	if n := len(seen); n > 0 {
+		v.Last = proto.Uint64(seen[n-1].Number)
+	}
+}
+
+// mediumURLs lists how to reach a medium.
+func (b *Backend) mediumURLs(r catalog.Medium, keys bool) []string {
+	if r.Kind != catalog.KindVolume {
+		return nil
+	}
+	return b.opts.URLs(r, r.Name, keys)
+}
+
+func (b *Backend) findToResize(ctx context.Context, name string, r *atollv1.ResizeVolumeRequest) (catalog.Medium, error) {
+	if err := volume.CheckSize(r.SizeBytes); err != nil {
+		return catalog.Medium{}, err
+	}
+	vol, version, _ := mediaset.SplitName(name)
+	if version != "" {
+		return catalog.Medium{}, fmt.Errorf("resize %q: a version cannot be resized: %w", name, atoll.ErrReadOnly)
+	}
+	return b.volumes.Find(ctx, vol)
+}
+
+// resizeVolumeHere is ResizeVolume at the primary. An import that is under way resizes its
+// volume under the name of its export.
+func (b *Backend) resizeVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.ResizeVolumeRequest) (*atollv1.Volume, error) {
+	vol, _, staging := mediaset.SplitName(r.Name)
+	size, shrink := r.SizeBytes, r.Shrink
+	if size < rec.Size && !shrink {
+		return nil, api.WithHint(fmt.Errorf("resize volume %q from %s to %s would discard the data beyond the new size: %w", vol, atoll.FormatSize(rec.Size), atoll.FormatSize(size), atoll.ErrInvalid),
+			"pass --shrink to confirm")
+	}
+	o, err := b.volumes.Acquire(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	defer b.volumes.Put(o)
+	if err := b.volumes.Admit(o, staging); err != nil {
+		return nil, err
+	}
+	defer b.volumes.Timed("resize")()
+	resize := func() error { return o.Volume.Resize(ctx, size) }
+	if size < o.Volume.Size() {
+		err = b.volumes.WhileDetached(ctx, o, resize)
+	} else {
+		err = resize()
+	}
+	if err != nil {
+		return nil, mediaset.Named(err, rec)
+	}
+	o.ReconnectAttachments()
+	if rec, err = b.cat.Medium(ctx, rec.ID); err != nil {
+		return nil, err
+	}
+	return b.describe(rec), nil
+}
+
+// Inject implements api.DemoBackend.
+func (b *Backend) Inject(ctx context.Context, id atoll.NodeID, fault string, delay time.Duration) (string, error) {
+	return b.disks.Inject(ctx, id, fault, delay)
+}
+
+// AddNode implements api.DemoBackend.
+func (b *Backend) AddNode(ctx context.Context) (atoll.NodeID, string, error) {
+	return b.disks.AddDemo(ctx)
+}

@@ -1,0 +1,153 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/medium/db"
+)
+
+// Diff implements api.Versions.
+func (b *Backend) Diff(ctx context.Context, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
+	name, to, err := mediaset.SplitSpec(r.Name)
+	if err != nil {
+		return err
+	}
+	var from medium.VersionSpec
+	if r.From != "" {
+		if from, err = medium.ParseSpec(r.From); err == nil && from.IsZero() {
+			err = fmt.Errorf("diff from the current state: %w", atoll.ErrInvalid)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	find := b.volumes.Find
+	if r.Keys {
+		find = b.volumes.FindAny
+	}
+	rec, err := find(ctx, name)
+	if err != nil {
+		return err
+	}
+	if c, err := b.router.Owner(ctx, rec.ID); err != nil {
+		return err
+	} else if c != nil {
+		return relayDiff(ctx, c.Client, r, send)
+	}
+	defer b.volumes.Timed("diff")()
+	if r.Keys {
+		return b.diffKeys(ctx, name, r, send)
+	}
+	return b.use(ctx, rec, func(o *mediaset.Handle) error { return diff(ctx, o, from, to, r, send) })
+}
+
+// diffKeys sends which keys differ between two states of a database.
+func (b *Backend) diffKeys(ctx context.Context, name string, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
+	if r.From == "" {
+		return fmt.Errorf("diff of database %q: want a version to compare with: %w", name, atoll.ErrInvalid)
+	}
+	var states [2]*db.DB
+	for i, spec := range []string{name + "@" + r.From, strings.TrimSuffix(r.Name, "@cur")} {
+		s, err := b.volumes.Visit(ctx, catalog.KindDB, spec)
+		if err != nil {
+			return err
+		}
+		defer s.Leave()
+		states[i] = s.Tenant.(*db.DB)
+	}
+	batch, size := &atollv1.DiffResponse{}, 0
+	var bad error
+	err := db.Diff(ctx, states[0], states[1], func(c db.Change) bool {
+		batch.Keys = append(batch.Keys, &atollv1.KeyChange{Key: c.Name, Was: c.Old.String(), Is: c.New.String()})
+		if size += len(c.Name); len(batch.Keys) == DiffBatch || size >= diffBytes {
+			bad = send(batch)
+			batch, size = &atollv1.DiffResponse{}, 0
+		}
+		return bad == nil
+	})
+	if err := errors.Join(err, bad); err != nil {
+		return err
+	}
+	return send(batch)
+}
+
+// relayDiff passes on the answers of the owner.
+func relayDiff(ctx context.Context, c *api.Client, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
+	in, err := c.Versions.Diff(api.Forwarding(ctx), connect.NewRequest(r))
+	if err != nil {
+		return err
+	}
+	for in.Receive() {
+		if err := send(in.Msg()); err != nil {
+			return errors.Join(err, in.Close())
+		}
+	}
+	err = in.Err()
+	return errors.Join(err, in.Close())
+}
+
+// Answers of a difference are sent when they have so many extents or keys, so many bytes of
+// keys, or are so old.
+const (
+	DiffBatch = 4096
+	diffBytes = 256 << 10
+	diffAge   = time.Second
+)
+
+// diff sends what differs between two states of an open volume.
+func diff(ctx context.Context, o *mediaset.Handle, fromSpec, toSpec medium.VersionSpec, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
+	var from, to medium.Version
+	var err error
+	size := o.Volume.Size()
+	if !fromSpec.IsZero() {
+		if from, err = mediaset.Resolve(o, fromSpec); err != nil {
+			return err
+		}
+	}
+	if !toSpec.IsZero() {
+		if to, err = mediaset.Resolve(o, toSpec); err != nil {
+			return err
+		}
+		size = to.Size
+	}
+	if r.Offset < 0 || r.Length < 0 || r.Offset%atoll.BlockSize != 0 {
+		return fmt.Errorf("diff of %d bytes at %d: want whole blocks of %d: %w", r.Length, r.Offset, atoll.BlockSize, atoll.ErrInvalid)
+	}
+	n := max(0, size-r.Offset)
+	if r.Length > 0 {
+		n = min(n, r.Length)
+	}
+	if err := send(&atollv1.DiffResponse{SizeBytes: size}); err != nil || n == 0 {
+		return err
+	}
+	var batch []*atollv1.Extent
+	var bad error
+	sent := time.Now()
+	flush := func() bool {
+		if len(batch) > 0 {
+			bad = send(&atollv1.DiffResponse{Extents: batch})
+			batch, sent = nil, time.Now()
+		}
+		return bad == nil
+	}
+	err = o.Volume.Diff(ctx, from.Number, to.Number, r.Offset, n, func(off, n int64, zero bool) bool {
+		batch = append(batch, &atollv1.Extent{Offset: off, Length: n, Zero: zero})
+		return len(batch) < DiffBatch && time.Since(sent) < diffAge || flush()
+	})
+	if err == nil {
+		flush()
+	}
+	return errors.Join(err, bad)
+}

@@ -1,0 +1,115 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium/volume"
+)
+
+func (b *Backend) findToImport(ctx context.Context, name string, r *atollv1.BeginImportRequest) (catalog.Medium, error) {
+	if r.To != "" {
+		if err := catalog.ValidateVersionName(r.To); err != nil {
+			return catalog.Medium{}, err
+		}
+	}
+	if r.SizeBytes != 0 {
+		if err := volume.CheckSize(r.SizeBytes); err != nil {
+			return catalog.Medium{}, err
+		}
+	}
+	return b.volumes.Find(ctx, name)
+}
+
+// beginImportHere is BeginImport at the primary.
+func (b *Backend) beginImportHere(ctx context.Context, rec catalog.Medium, r *atollv1.BeginImportRequest) (*atollv1.BeginImportResponse, error) {
+	if !b.opts.Gateway {
+		return nil, api.WithHint(fmt.Errorf("this server has no NBD gateway, which an import needs: %w", atoll.ErrUnsupported), "use a server with the gateway role")
+	}
+	o, err := b.volumes.Acquire(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	s, err := b.volumes.Stage(ctx, o, rec, r)
+	b.volumes.Put(o)
+	if err != nil {
+		return nil, err
+	}
+	name := mediaset.StagingExport(rec.Name, s.ID)
+	b.log.Info("import started", "medium", rec.ID, "name", rec.Name, "import", s.ID)
+	return &atollv1.BeginImportResponse{ImportId: s.ID, Export: name, Urls: b.opts.URLs(rec, name, true)}, nil
+}
+
+func (b *Backend) findToCommit(ctx context.Context, name string, r *atollv1.CommitImportRequest) (catalog.Medium, error) {
+	if r.To != "" {
+		if err := catalog.ValidateVersionName(r.To); err != nil {
+			return catalog.Medium{}, err
+		}
+	}
+	return b.volumes.Find(ctx, name)
+}
+
+// commitImportHere is CommitImport at the primary.
+func (b *Backend) commitImportHere(ctx context.Context, rec catalog.Medium, r *atollv1.CommitImportRequest) (*atollv1.Version, error) {
+	o, s, err := b.volumes.Imported(rec.ID, r.ImportId, true)
+	if err != nil {
+		return nil, err
+	}
+	defer b.volumes.Put(o)
+	err = b.volumes.Quiesce(ctx, o, s)
+	var out *atollv1.Version
+	if err == nil {
+		out, err = b.commitImport(ctx, o, rec, s, r)
+	}
+	if err != nil {
+		away, cancel := context.WithTimeout(context.WithoutCancel(ctx), mediaset.CloseTimeout)
+		defer cancel()
+		return nil, errors.Join(err, b.volumes.TakeBack(away, o, s))
+	}
+	b.log.Info("import committed", "medium", rec.ID, "name", rec.Name, "import", s.ID)
+	return out, nil
+}
+
+func (b *Backend) commitImport(ctx context.Context, o *mediaset.Handle, rec catalog.Medium, s *mediaset.Staging, r *atollv1.CommitImportRequest) (*atollv1.Version, error) {
+	defer b.volumes.Timed("import")()
+	v, err := b.volumes.CommitPoint(ctx, o, s, r)
+	if err != nil {
+		return nil, err
+	}
+	out := &atollv1.Version{Medium: rec.Name, MediumId: rec.ID.String()}
+	if v.Number != 0 {
+		out = versionMessage(rec, o.State(), v, nil)
+	}
+	if err := b.volumes.FinishImport(ctx, o, s); err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// abortImportHere is AbortImport at the primary.
+func (b *Backend) abortImportHere(ctx context.Context, rec catalog.Medium, r *atollv1.AbortImportRequest) (*atollv1.AbortImportResponse, error) {
+	o, s, err := b.volumes.Imported(rec.ID, r.ImportId, true)
+	if err != nil {
+		return nil, err
+	}
+	defer b.volumes.Put(o)
+	err = b.volumes.TakeBack(ctx, o, s)
+	b.log.Info("import rolled back", "medium", rec.ID, "name", rec.Name, "import", s.ID, "err", err)
+	return &atollv1.AbortImportResponse{}, err
+}
+
+// keepImportHere is KeepImport at the primary.
+func (b *Backend) keepImportHere(ctx context.Context, rec catalog.Medium, r *atollv1.KeepImportRequest) (*atollv1.KeepImportResponse, error) {
+	o, _, err := b.volumes.Imported(rec.ID, r.ImportId, false)
+	if err != nil {
+		return nil, err
+	}
+	b.volumes.Put(o)
+	return &atollv1.KeepImportResponse{}, nil
+}

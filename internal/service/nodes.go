@@ -1,0 +1,144 @@
+package service
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
+)
+
+// SetNode implements api.Backend.
+func (b *Backend) SetNode(ctx context.Context, r *atollv1.SetNodeRequest) (*atollv1.Node, error) {
+	id, state := atoll.NodeID(r.Id), catalog.NodeState(r.State)
+	st := b.cat.State()
+	if _, is := st.Nodes[id]; !is {
+		return nil, api.WithHint(fmt.Errorf("node %d: %w", id, atoll.ErrNotExist), `"atoll node ls" lists the nodes`)
+	}
+	var err error
+	switch state {
+	case catalog.NodeActive:
+	case catalog.NodeDraining:
+		if err = controller.MayDrain(st, id, atoll.NodeID(r.Heir)); err != nil {
+			return nil, api.WithHint(err, "the node is unchanged")
+		}
+	case catalog.NodeRemoved:
+		if err = controller.MayRemove(st, id); err != nil {
+			return nil, api.WithHint(err, fmt.Sprintf(`"atoll node drain %d --wait" moves its data to other nodes`, id))
+		}
+	default:
+		return nil, fmt.Errorf("state %q: want active, draining or removed: %w", r.State, atoll.ErrInvalid)
+	}
+	if err := b.cat.SetNode(ctx, id, state, atoll.NodeID(r.Heir)); err != nil {
+		return nil, err
+	}
+	b.log.Info("node set", "node", id, "state", state, "heir", r.Heir)
+	return b.node(ctx, id)
+}
+
+// AddDisk implements api.Backend.
+func (b *Backend) AddDisk(ctx context.Context, r *atollv1.AddDiskRequest) (*atollv1.Node, error) {
+	if !b.opts.Node {
+		return nil, api.WithHint(fmt.Errorf("this server has no storage nodes: %w", atoll.ErrUnsupported), "start it with the role node")
+	}
+	id, err := b.disks.Add(ctx, r.Path)
+	if err != nil {
+		return nil, err
+	}
+	return b.node(ctx, id)
+}
+
+// node returns one node as Nodes does.
+func (b *Backend) node(ctx context.Context, id atoll.NodeID) (*atollv1.Node, error) {
+	nodes, err := b.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(nodes, func(n *atollv1.Node) bool { return n.Id == uint32(id) })
+	if i < 0 {
+		return nil, fmt.Errorf("node %d: %w", id, atoll.ErrNotExist)
+	}
+	return nodes[i], nil
+}
+
+// moves fills in what becomes of nodes' copies.
+func moves(st *catalog.State, nodes []*atollv1.Node) {
+	byID := make(map[atoll.NodeID]*atollv1.Node, len(nodes))
+	for _, m := range nodes {
+		n := st.Nodes[atoll.NodeID(m.Id)]
+		byID[n.ID] = m
+		m.StrayBytes, m.Heir = n.Report.Stray, uint32(n.Heir)
+		if !n.Down.IsZero() {
+			m.DownSince = timestamppb.New(n.Down)
+		}
+		if h := n.Report.Healing; h != nil {
+			m.CopyBytes, m.CopiedBytes, m.CopyRate, m.CopyWaiting, m.CopyError = h.Bytes, h.Done, h.Rate, int32(h.Waiting), h.Err
+		}
+	}
+	for _, set := range st.Copysets {
+		for _, id := range set.Nodes {
+			if m := byID[id]; m != nil {
+				m.Copysets++
+				if set.Leaving(id) {
+					m.Leaving++
+				}
+			}
+		}
+		for _, mv := range set.Moves {
+			if m := byID[mv.New]; m != nil {
+				m.Joining++
+			}
+		}
+	}
+}
+
+// repair tells how far repair is, nil when there is nothing to repair.
+func (b *Backend) repair(st *catalog.State) *atollv1.Repair {
+	r := controller.Repairs(st, time.Now(), b.opts.RepairFrom)
+	if r.Moves == 0 && r.Stuck == 0 {
+		return nil
+	}
+	out := &atollv1.Repair{Moves: int32(r.Moves), Lost: int32(r.Lost), Stuck: int32(r.Stuck), Bytes: r.Bytes, Rate: r.Rate}
+	if r.Rate > 0 {
+		out.Left = durationpb.New(time.Duration(float64(r.Bytes) / float64(r.Rate) * float64(time.Second)).Round(time.Second))
+	}
+	return out
+}
+
+// scrubbed sums up how far nodes are with verifying their copies; nil when none
+// does.
+func scrubbed(st *catalog.State) *atollv1.Scrub {
+	out := &atollv1.Scrub{}
+	var oldest time.Time
+	known, never := 0, false
+	for _, n := range st.Nodes {
+		r := n.Report.Scrub
+		if r == nil || !n.Up || n.State == catalog.NodeRemoved {
+			continue
+		}
+		known++
+		out.Damaged, out.Repaired = out.Damaged+r.Damaged, out.Repaired+r.Repaired
+		if !r.Begun.IsZero() {
+			out.Nodes++
+			out.Bytes, out.OfBytes = out.Bytes+r.Bytes, out.OfBytes+n.Report.Total-n.Report.Free
+		}
+		if never = never || r.Whole.IsZero(); oldest.IsZero() || r.Whole.Before(oldest) {
+			oldest = r.Whole
+		}
+	}
+	if known == 0 {
+		return nil
+	}
+	if !never {
+		out.Oldest = timestamppb.New(oldest)
+	}
+	return out
+}

@@ -1,0 +1,62 @@
+package service
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// RecoverVolume implements api.Backend.
+func (b *Backend) RecoverVolume(ctx context.Context, r *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error) {
+	rec, err := b.volumes.FindAny(ctx, r.Name)
+	if err != nil {
+		return nil, err
+	}
+	if n, err := b.router.OwnerOf(ctx, rec.ID); err != nil || n != nil {
+		if err == nil {
+			err = fmt.Errorf("volume %q is open on server %s and needs no recovery: %w", r.Name, n.Process.Host, atoll.ErrInvalid)
+		}
+		return nil, err
+	}
+	b.log.Warn("volume recovery forced by an operator", "name", rec.Name, "medium", rec.ID, "by", api.CallerOf(ctx).Name)
+	defer b.volumes.Force(rec.ID)()
+	o, err := b.volumes.Acquire(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	defer b.volumes.Put(o)
+	return b.describe(rec), nil
+}
+
+// findToMove also replaces the target's name in the request with its id.
+func (b *Backend) findToMove(ctx context.Context, name string, r *atollv1.MoveVolumeRequest) (catalog.Medium, error) {
+	rec, err := b.volumes.FindAny(ctx, name)
+	if err != nil {
+		return rec, err
+	}
+	to, err := b.router.ServerNamed(r.To)
+	if err != nil {
+		return rec, fmt.Errorf("move %q: %w", name, err)
+	}
+	r.To = to.ID.String()
+	return rec, nil
+}
+
+// moveVolumeHere is MoveVolume at the primary.
+func (b *Backend) moveVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.MoveVolumeRequest) (*atollv1.Volume, error) {
+	heir, err := b.router.ServerNamed(r.To)
+	if err != nil {
+		return nil, fmt.Errorf("move %q: %w", r.Name, err)
+	}
+	if heir.Duty.Leaving {
+		return nil, fmt.Errorf("move %q: server %s is about to stop: %w", r.Name, heir.Host, atoll.ErrUnavailable)
+	}
+	if heir.ID == b.session().ID() { // nobody has it, or this server
+		return b.Volume(ctx, r.Name, true)
+	}
+	return b.router.Move(ctx, rec, heir, r.Force)
+}

@@ -1,0 +1,90 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// redundancy returns the policy for a volume that is to be kept as text says, or
+// else in so many copies; 0 and "" are the default.
+func (b *Backend) redundancy(text string, replicas int) (catalog.Policy, error) {
+	if text != "" && replicas != 0 {
+		return catalog.Policy{}, fmt.Errorf("%d replicas and redundancy %q: want only one of them: %w", replicas, text, atoll.ErrInvalid)
+	}
+	p := catalog.Policy{Replicas: replicas}
+	if text != "" {
+		var err error
+		if p, err = catalog.ParseRedundancy(text); err != nil {
+			return p, err
+		}
+	}
+	origin := catalog.OriginChosen
+	if p.Replicas == 0 {
+		if p.Replicas = b.defaultReplicas(); b.opts.Replicas == 0 {
+			origin = catalog.OriginFewNodes
+		}
+	}
+	if !p.IsCoded() {
+		if p.Replicas < catalog.DefaultReplicas {
+			p.Origin = origin
+		}
+		return p, b.checkReplicas(p.Replicas)
+	}
+	if have := b.ActiveNodes(); p.Data+p.Parity > have {
+		return p, api.WithHint(fmt.Errorf("ec=%v needs %d nodes, there are %d: %w", p.Code(), p.Data+p.Parity, have, atoll.ErrInvalid),
+			"use fewer shards or add nodes")
+	}
+	return p, nil
+}
+
+// ActiveNodes returns how many nodes may be given data.
+func (b *Backend) ActiveNodes() (n int) {
+	for _, node := range b.cat.State().Nodes {
+		if node.State == catalog.NodeActive {
+			n++
+		}
+	}
+	return n
+}
+
+func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1.SetRedundancyRequest) (catalog.Medium, error) {
+	_, err := b.redundancy(r.Redundancy, 0)
+	if err == nil && r.Redundancy == "" {
+		err = fmt.Errorf("no redundancy: want replicas=N or ec=K+M: %w", atoll.ErrInvalid)
+	}
+	if err != nil {
+		return catalog.Medium{}, err
+	}
+	return b.volumes.FindAny(ctx, name)
+}
+
+// setRedundancyHere is SetRedundancy at the primary. What is there already is brought into the
+// new form in the background while the volume is open, which it stays for that.
+func (b *Backend) setRedundancyHere(ctx context.Context, rec catalog.Medium, r *atollv1.SetRedundancyRequest) (*atollv1.Volume, error) {
+	p, err := b.redundancy(r.Redundancy, 0)
+	if err != nil {
+		return nil, err
+	}
+	o, err := b.volumes.Acquire(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	defer b.volumes.Put(o)
+	var refused error
+	err = o.Medium.Update(ctx, func(m *catalog.Medium) {
+		refused = settings.Change(m, func(s *settings.Settings) { s.Redundancy = p })
+	})
+	if err = cmp.Or(err, refused); err != nil {
+		return nil, mediaset.Named(fmt.Errorf("set redundancy of volume %q: %w", r.Name, err), rec)
+	}
+	o.Volume.Reclaim()
+	return b.describe(o.Medium.Info()), nil
+}

@@ -1,0 +1,392 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/gateway/resp"
+)
+
+// Who may do what, by the API:
+//
+//   - root and administrators: everything;
+//   - a user: everything with the volumes and directories it owns; make new ones in
+//     the root of the tree and in directories it owns, which are then its own; take
+//     its own things back from the trash or purge them; change its own password;
+//     look at the state of the cluster. Lists show it only what is its own.
+//
+// Limits of operations, owners, settings, join tokens and other users are the
+// administrators'. The table in rpcs.go says it for each call; here are its rules.
+//
+// The calls that gateways make are authorized here too (frontend.Control).
+
+// Authorize implements api.Rights.
+func (b *Backend) Authorize(ctx context.Context, who api.Caller, request any) error {
+	row, err := b.rpcs.of(request)
+	if err != nil || who.Root || row.who == anyone {
+		return err
+	}
+	r := rights{b, who.Name, who.Dir}
+	if r.principal().Anonymous() {
+		return fmt.Errorf("not logged in: %w", atoll.ErrDenied)
+	}
+	switch row.who {
+	case admins:
+		return onlyAdmins()
+	case owner:
+		err = r.own(ctx, row.names(request)...)
+	}
+	if err != nil || row.rule == nil {
+		return err
+	}
+	return row.rule(r, ctx, request)
+}
+
+func onlyAdmins() error {
+	return api.WithHint(fmt.Errorf("only administrators may do this: %w", atoll.ErrDenied), "ask an administrator or root")
+}
+
+// rights are those of one user.
+type rights struct {
+	b    *Backend
+	user string
+	dir  string // auth.Principal.Dir
+}
+
+// mine is ErrDenied for a thing of another owner.
+func (r rights) mine(what, name, owner string) error {
+	return r.principal().Check(auth.Write, what, name, owner)
+}
+
+// principal returns the user. The rules are not applied to administrators.
+func (r rights) principal() auth.Principal { return auth.Principal{Name: r.user, Dir: r.dir} }
+
+// own is ErrDenied if one of these media, NAME or NAME@VERSION, is another's. What
+// is not there is the call's to tell.
+func (r rights) own(ctx context.Context, names ...string) error {
+	for _, name := range names {
+		name, _, _ = strings.Cut(name, "@")
+		m, err := r.b.cat.MediumByName(ctx, name)
+		switch {
+		case errors.Is(err, atoll.ErrNotExist), errors.Is(err, atoll.ErrInvalid):
+		case err != nil:
+			return err
+		default:
+			if err := r.mine("volume", name, m.Owner); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// ownPath is own for a directory or a medium.
+func (r rights) ownPath(ctx context.Context, path string) error {
+	e, err := r.b.cat.Entry(ctx, path)
+	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return r.ownEntry(e)
+}
+
+func (r rights) ownEntry(e catalog.Entry) error {
+	if e.Medium != nil {
+		return r.mine("volume", e.Path, e.Medium.Owner)
+	}
+	return r.mine("directory", e.Path, e.Dir.Owner)
+}
+
+// place is ErrDenied if something new at path would lie in another's directory:
+// the nearest one that is there. kind is that of a medium, and empty for a directory.
+func (r rights) place(ctx context.Context, path string, kind catalog.MediumKind) error {
+	if r.principal().Keeps(path) {
+		return nil
+	}
+	if err := reserved(path, kind); err != nil {
+		return err
+	}
+	for p := catalog.ParentPath(path); p != ""; p = catalog.ParentPath(p) {
+		e, err := r.b.cat.Entry(ctx, p)
+		if errors.Is(err, atoll.ErrNotExist) {
+			continue
+		}
+		if errors.Is(err, atoll.ErrInvalid) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		return r.ownEntry(e)
+	}
+	return nil
+}
+
+// placeLike is place for a medium of the same kind as source, NAME or NAME@VERSION.
+func (r rights) placeLike(ctx context.Context, path, source string) error {
+	source, _, _ = strings.Cut(source, "@")
+	m, err := r.b.cat.MediumByName(ctx, source)
+	if err != nil && !errors.Is(err, atoll.ErrNotExist) && !errors.Is(err, atoll.ErrInvalid) {
+		return err
+	}
+	return r.place(ctx, path, m.Kind)
+}
+
+// reserved is ErrDenied for the names under which gateways create media on first use. A user
+// who took one first would own what others store there.
+func reserved(path string, kind catalog.MediumKind) error {
+	var whose string
+	switch top, _, _ := strings.Cut(path, "/"); {
+	case top == atoll.MiMeiDir:
+		whose = "MiMei"
+	case kind == catalog.KindDB && resp.Numbered(path):
+		whose = "root's Redis clients"
+	default:
+		return nil
+	}
+	return api.WithHint(fmt.Errorf("the name %q is reserved for %s: %w", path, whose, atoll.ErrDenied), "choose another name")
+}
+
+// owner fills in the owner of something new at path, who is the caller.
+func (r rights) owner(path string, owner *string) error {
+	if r.principal().Keeps(path) {
+		return nil
+	}
+	if *owner == "" {
+		*owner = r.user
+	}
+	if !r.principal().May(auth.Write, *owner) {
+		return api.WithHint(fmt.Errorf("create for user %q: %w", *owner, atoll.ErrDenied), "only administrators may create media for other users")
+	}
+	return nil
+}
+
+func (r rights) createVolume(ctx context.Context, q *atollv1.CreateVolumeRequest) error {
+	if err := r.owner(q.Name, &q.Owner); err != nil {
+		return err
+	}
+	if name, ok := strings.CutPrefix(q.Name, r.user+"/"); ok && q.Kind == string(catalog.KindDB) && resp.Numbered(name) {
+		return nil // the user's numbered databases of Redis, whoever has made the directory
+	}
+	return r.place(ctx, q.Name, catalog.MediumKind(q.Kind))
+}
+
+func (r rights) checkVolume(ctx context.Context, q *atollv1.CheckVolumeRequest) error {
+	if q.Id == "" {
+		return r.own(ctx, q.Name)
+	}
+	m, err := r.b.trashed(ctx, q.Id, "", "")
+	if err == nil {
+		err = r.mine("volume", m.Name, m.Owner)
+	}
+	return err
+}
+
+func (r rights) cloneVersion(ctx context.Context, q *atollv1.CloneVersionRequest) error {
+	if err := r.owner(q.Name, &q.Owner); err != nil {
+		return err
+	}
+	return r.placeLike(ctx, q.Name, q.Source)
+}
+
+func (r rights) makeDirectory(ctx context.Context, q *atollv1.MakeDirectoryRequest) error {
+	if err := r.owner(q.Path, &q.Owner); err != nil {
+		return err
+	}
+	return r.place(ctx, q.Path, "")
+}
+
+func (r rights) removeDirectory(ctx context.Context, q *atollv1.RemoveDirectoryRequest) error {
+	return r.ownPath(ctx, q.Path)
+}
+
+func (r rights) listDirectory(ctx context.Context, q *atollv1.ListDirectoryRequest) error {
+	if q.Path == "" {
+		return nil
+	}
+	return r.ownPath(ctx, q.Path)
+}
+
+func (r rights) getEntry(ctx context.Context, q *atollv1.GetEntryRequest) error {
+	e, err := r.b.findEntry(ctx, q)
+	if err != nil || e.Path == "" {
+		return err
+	}
+	return r.ownEntry(e)
+}
+
+func (r rights) rename(ctx context.Context, q *atollv1.RenameRequest) error {
+	if err := r.placeLike(ctx, q.To, q.From); err != nil || !q.Replace {
+		return err
+	}
+	return r.own(ctx, q.To)
+}
+
+func (r rights) restoreTrash(ctx context.Context, q *atollv1.RestoreTrashRequest) error {
+	m, err := r.b.trashed(ctx, q.Id, q.Path, r.user)
+	if err == nil {
+		err = r.mine("volume", m.Name, m.Owner)
+	}
+	if err != nil {
+		return err
+	}
+	q.Id = m.ID.String() // and not that of another, removed from the same path later
+	to := q.NewPath
+	if to == "" {
+		to = m.Name
+	}
+	return r.place(ctx, to, m.Kind)
+}
+
+func (r rights) purgeTrash(ctx context.Context, q *atollv1.PurgeTrashRequest) error {
+	if q.Id == "" {
+		return api.WithHint(fmt.Errorf("purge other users' media too: %w", atoll.ErrDenied), "name one of your own volumes")
+	}
+	m, err := r.b.trashed(ctx, q.Id, "", r.user)
+	if err == nil {
+		err = r.mine("volume", m.Name, m.Owner)
+	}
+	return err
+}
+
+func (r rights) updateUser(_ context.Context, q *atollv1.UpdateUserRequest) error {
+	if q.Name != r.user || q.Strict != nil || q.Admin != nil {
+		return onlyAdmins()
+	}
+	return nil
+}
+
+func (r rights) certifyUser(_ context.Context, q *atollv1.CertifyUserRequest) error {
+	if q.Name != r.user {
+		return onlyAdmins()
+	}
+	return nil
+}
+
+func (r rights) revokeCertificate(_ context.Context, q *atollv1.RevokeCertificateRequest) error {
+	if q.Name != r.user || q.Server != "" {
+		return onlyAdmins()
+	}
+	return nil
+}
+
+func (r rights) getTask(ctx context.Context, q *atollv1.GetTaskRequest) error {
+	return r.ownTask(ctx, q.Id)
+}
+
+func (r rights) cancelTask(ctx context.Context, q *atollv1.CancelTaskRequest) error {
+	return r.ownTask(ctx, q.Id)
+}
+
+// ownTask is ErrDenied for a task about no medium of the caller's.
+func (r rights) ownTask(ctx context.Context, id string) error {
+	t, err := r.b.GetTask(ctx, &atollv1.GetTaskRequest{Id: id})
+	if err != nil {
+		return err
+	}
+	if own, err := r.owns(ctx, t.Medium); err != nil || own {
+		return err
+	}
+	return onlyAdmins()
+}
+
+// owns reports whether a medium is there and the caller's.
+func (r rights) owns(ctx context.Context, name string) (bool, error) {
+	m, err := r.b.cat.MediumByName(ctx, name)
+	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
+		return false, nil
+	}
+	return err == nil && r.principal().May(auth.Read, m.Owner), err
+}
+
+// filterChildren removes the clones that belong to other users.
+func (r rights) filterChildren(ctx context.Context, list *atollv1.ListChildrenResponse) error {
+	var mine []*atollv1.Child
+	for _, c := range list.Children {
+		id, err := atoll.ParseMediumID(c.Id)
+		if err != nil {
+			return err
+		}
+		m, err := r.b.cat.Medium(ctx, id)
+		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			return err
+		}
+		if r.principal().May(auth.Read, m.Owner) {
+			mine = append(mine, c)
+		}
+	}
+	list.Children = mine
+	return nil
+}
+
+// filterClones removes from the versions of one medium the names of other users' clones.
+func (r rights) filterClones(ctx context.Context, versions []*atollv1.Version) error {
+	if !slices.ContainsFunc(versions, func(v *atollv1.Version) bool { return len(v.Children) > 0 }) {
+		return nil
+	}
+	id, err := atoll.ParseMediumID(versions[0].MediumId)
+	if err != nil {
+		return err
+	}
+	var own atollv1.ListChildrenResponse
+	if own.Children, err = r.b.clones(ctx, id); err != nil {
+		return err
+	}
+	if err := r.filterChildren(ctx, &own); err != nil {
+		return err
+	}
+	names := map[uint64][]string{}
+	for _, c := range own.Children {
+		names[c.Version] = append(names[c.Version], c.Name)
+	}
+	for _, v := range versions {
+		v.Children = names[v.Number]
+	}
+	return nil
+}
+
+// Conceal implements api.Rights.
+func (b *Backend) Conceal(ctx context.Context, who api.Caller, response any) error {
+	other := func(owner string) bool { return !auth.FromCaller(who).May(auth.Read, owner) }
+	switch r := response.(type) {
+	case *atollv1.GetStatusResponse:
+		r.Kept = nil
+	case *atollv1.Volume:
+		slices.Reverse(r.Urls) // the socket is for the server's user; it comes last
+	case *atollv1.ListVolumesResponse:
+		r.Volumes = slices.DeleteFunc(r.Volumes, func(v *atollv1.Volume) bool { return other(v.Owner) })
+	case *atollv1.ListDirectoryResponse:
+		r.Entries = slices.DeleteFunc(r.Entries, func(e *atollv1.Entry) bool { return other(e.Owner) })
+	case *atollv1.ListTrashResponse:
+		r.Entries = slices.DeleteFunc(r.Entries, func(e *atollv1.TrashEntry) bool { return other(e.Owner) })
+	case *atollv1.ListUsersResponse:
+		r.Users = slices.DeleteFunc(r.Users, func(u *atollv1.User) bool { return other(u.Name) })
+	case *atollv1.ListVersionsResponse:
+		return (rights{b, who.Name, who.Dir}).filterClones(ctx, r.Versions)
+	case *atollv1.ListChildrenResponse:
+		return (rights{b, who.Name, who.Dir}).filterChildren(ctx, r)
+	case *atollv1.ListTasksResponse:
+		var mine []*atollv1.Task
+		for _, t := range r.Tasks {
+			own, err := (rights{b, who.Name, who.Dir}).owns(ctx, t.Medium)
+			if err != nil {
+				return err
+			}
+			if own {
+				mine = append(mine, t)
+			}
+		}
+		r.Tasks = mine
+	}
+	return nil
+}

@@ -1,0 +1,223 @@
+package service
+
+import (
+	"context"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	rpcs "github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+)
+
+// access is who may make a call. Administrators may make all.
+type access int
+
+const (
+	admins access = iota // nobody else
+	owner                // the owner of the media that it names
+	users                // every user; Conceal filters the answer
+	anyone               // also without a login
+)
+
+// rpc says what one procedure of the API needs.
+type rpc struct {
+	procedure string
+	who       access
+	// medium is the request's field with the medium's name, or a list of names.
+	medium protoreflect.Name
+	// rule, if set, is a further condition for users who are no administrators.
+	rule func(rights, context.Context, any) error
+	// primary, if set, makes the call run at the primary of the medium that it returns
+	// for the name. It also refuses what is not worth forwarding.
+	primary func(b *Backend, ctx context.Context, name string, request any) (catalog.Medium, error)
+	// anywhere, if set, reports whether any server may answer when the primary does not.
+	anywhere func(request any) bool
+}
+
+// allRPCs has a row for each procedure. Authorize and atPrimary go by it; a call
+// without a row is refused, also to root.
+func allRPCs() []rpc {
+	return []rpc{
+		{procedure: rpcs.ClusterServiceGetStatusProcedure, who: users},
+		{procedure: rpcs.ClusterServiceListNodesProcedure, who: users},
+		{procedure: rpcs.ClusterServiceDiagnoseProcedure, who: users},
+		{procedure: rpcs.ClusterServiceJoinProcedure, who: anyone}, // it carries a token of its own
+		{procedure: rpcs.ClusterServiceSetNodeProcedure, who: admins},
+		{procedure: rpcs.ClusterServiceAddDiskProcedure, who: admins},
+		{procedure: rpcs.ClusterServiceGetConfigProcedure, who: admins},
+		{procedure: rpcs.ClusterServiceCreateTokenProcedure, who: admins},
+
+		{procedure: rpcs.MemberServiceListControllersProcedure, who: admins},
+		{procedure: rpcs.MemberServiceAddControllerProcedure, who: admins},
+		{procedure: rpcs.MemberServiceRemoveControllerProcedure, who: admins},
+		{procedure: rpcs.MemberServiceTakeOfficeProcedure, who: admins},
+		{procedure: rpcs.MemberServiceLeaveOfficeProcedure, who: admins},
+		{procedure: rpcs.MemberServiceRenewCertificateProcedure, who: admins},
+		{procedure: rpcs.MemberServiceListCertificatesProcedure, who: admins},
+		{procedure: rpcs.MemberServiceRevokeCertificateProcedure, who: users, rule: rule(rights.revokeCertificate)},
+		{procedure: rpcs.MemberServiceReplaceAuthorityProcedure, who: admins},
+		{procedure: rpcs.MemberServiceShareAuthorityProcedure, who: admins},
+		{procedure: rpcs.MemberServiceListTokensProcedure, who: admins},
+		{procedure: rpcs.MemberServiceRevokeTokenProcedure, who: admins},
+		{procedure: rpcs.MemberServiceBackupClusterProcedure, who: admins},
+		{procedure: rpcs.MemberServiceListEventsProcedure, who: admins},
+		{procedure: rpcs.MemberServiceGetLoadProcedure, who: admins},
+
+		{procedure: rpcs.VolumeServiceCreateVolumeProcedure, who: users, rule: rule(rights.createVolume)},
+		{procedure: rpcs.VolumeServiceListVolumesProcedure, who: users},
+		{procedure: rpcs.VolumeServiceGetVolumeProcedure, who: owner, medium: "name", primary: find((*Backend).findWorkingState), anywhere: unlessOpening},
+		{procedure: rpcs.VolumeServiceResizeVolumeProcedure, who: owner, medium: "name", primary: find((*Backend).findToResize)},
+		{procedure: rpcs.VolumeServiceDeleteVolumeProcedure, who: owner, medium: "name", primary: (*Backend).findMedium},
+		{procedure: rpcs.VolumeServiceCheckVolumeProcedure, who: users, medium: "name", rule: rule(rights.checkVolume), primary: find((*Backend).findToCheck)},
+		{procedure: rpcs.VolumeServiceSetRedundancyProcedure, who: owner, medium: "name", primary: find((*Backend).findForRedundancy)},
+		{procedure: rpcs.VolumeServiceRecoverVolumeProcedure, who: admins, medium: "name"},
+		{procedure: rpcs.VolumeServiceMoveVolumeProcedure, who: admins, medium: "name", primary: find((*Backend).findToMove)},
+		{procedure: rpcs.VolumeServiceAttachVolumeProcedure, who: owner, medium: "name", primary: (*Backend).findVolume},
+		{procedure: rpcs.VolumeServiceFenceVolumeProcedure, who: owner, medium: "name", primary: (*Backend).findVolume},
+
+		{procedure: rpcs.VersionServiceCreateVersionProcedure, who: owner, medium: "media"}, // it may involve several primaries (groups.go)
+		{procedure: rpcs.VersionServiceHoldGroupProcedure, who: admins},
+		{procedure: rpcs.VersionServiceSettleGroupProcedure, who: admins},
+		{procedure: rpcs.VersionServiceListVersionsProcedure, who: owner, medium: "name", primary: find((*Backend).findWithVersions)},
+		{procedure: rpcs.VersionServiceUpdateVersionProcedure, who: owner, medium: "name", primary: (*Backend).findVersion},
+		{procedure: rpcs.VersionServiceDeleteVersionProcedure, who: owner, medium: "name", primary: find((*Backend).findToDeleteVersion)},
+		{procedure: rpcs.VersionServiceReleaseVersionProcedure, who: owner, medium: "name", primary: (*Backend).findMediumOrVersion},
+		{procedure: rpcs.VersionServiceRestoreVersionProcedure, who: owner, medium: "name", primary: (*Backend).findVersion},
+		{procedure: rpcs.VersionServiceCloneVersionProcedure, who: owner, medium: "source", rule: rule(rights.cloneVersion), primary: find((*Backend).findToClone)},
+		{procedure: rpcs.VersionServiceFlattenProcedure, who: owner, medium: "name", primary: (*Backend).findMedium},
+		{procedure: rpcs.VersionServiceListChildrenProcedure, who: owner, medium: "name"},
+		{procedure: rpcs.VersionServiceDiffProcedure, who: owner, medium: "name"}, // a stream, which it relays itself
+		{procedure: rpcs.VersionServiceSetScheduleProcedure, who: owner, medium: "name"},
+		{procedure: rpcs.VersionServiceBeginImportProcedure, who: owner, medium: "name", primary: find((*Backend).findToImport)},
+		{procedure: rpcs.VersionServiceCommitImportProcedure, who: owner, medium: "medium", primary: find((*Backend).findToCommit)},
+		{procedure: rpcs.VersionServiceAbortImportProcedure, who: owner, medium: "medium", primary: (*Backend).findVolume},
+		{procedure: rpcs.VersionServiceKeepImportProcedure, who: owner, medium: "medium", primary: (*Backend).findVolume},
+
+		{procedure: rpcs.NamespaceServiceMakeDirectoryProcedure, who: users, rule: rule(rights.makeDirectory)},
+		{procedure: rpcs.NamespaceServiceRemoveDirectoryProcedure, who: users, rule: rule(rights.removeDirectory)},
+		{procedure: rpcs.NamespaceServiceListDirectoryProcedure, who: users, rule: rule(rights.listDirectory)},
+		{procedure: rpcs.NamespaceServiceGetEntryProcedure, who: users, rule: rule(rights.getEntry)},
+		{procedure: rpcs.NamespaceServiceRenameProcedure, who: owner, medium: "from", rule: rule(rights.rename), primary: (*Backend).findMedium},
+		{procedure: rpcs.NamespaceServiceChangeOwnerProcedure, who: admins},
+		{procedure: rpcs.NamespaceServiceSetPropertiesProcedure, who: owner, medium: "path"},
+		{procedure: rpcs.NamespaceServiceSetLimitsProcedure, who: admins, medium: "name", primary: (*Backend).findVolume},
+		{procedure: rpcs.NamespaceServiceSetQuotaProcedure, who: admins, medium: "name", primary: (*Backend).findMedium},
+
+		{procedure: rpcs.TrashServiceMoveToTrashProcedure, who: owner, medium: "name", primary: (*Backend).findMedium},
+		{procedure: rpcs.TrashServiceListTrashProcedure, who: users},
+		{procedure: rpcs.TrashServiceRestoreTrashProcedure, who: users, medium: "path", rule: rule(rights.restoreTrash), primary: find((*Backend).findToRestore)},
+		{procedure: rpcs.TrashServicePurgeTrashProcedure, who: users, rule: rule(rights.purgeTrash)},
+
+		{procedure: rpcs.UserServiceCreateUserProcedure, who: admins},
+		{procedure: rpcs.UserServiceListUsersProcedure, who: users},
+		{procedure: rpcs.UserServiceUpdateUserProcedure, who: users, rule: rule(rights.updateUser)},
+		{procedure: rpcs.UserServiceDeleteUserProcedure, who: admins},
+		{procedure: rpcs.UserServiceAuthenticateProcedure, who: admins},
+		{procedure: rpcs.UserServiceCertifyUserProcedure, who: users, rule: rule(rights.certifyUser)},
+
+		{procedure: rpcs.TaskServiceListTasksProcedure, who: users},
+		{procedure: rpcs.TaskServiceGetTaskProcedure, who: users, rule: rule(rights.getTask)},
+		{procedure: rpcs.TaskServiceCancelTaskProcedure, who: users, rule: rule(rights.cancelTask)},
+
+		{procedure: rpcs.MountServiceMountProcedure, who: admins},
+		{procedure: rpcs.MountServiceUnmountProcedure, who: admins},
+		{procedure: rpcs.MountServiceListMountsProcedure, who: admins},
+
+		{procedure: rpcs.DemoServiceInjectProcedure, who: admins},
+		{procedure: rpcs.DemoServiceAddNodeProcedure, who: admins},
+	}
+}
+
+// rule and find adapt functions of one type of request to the table.
+func rule[Q any](fn func(rights, context.Context, *Q) error) func(rights, context.Context, any) error {
+	return func(r rights, ctx context.Context, q any) error { return fn(r, ctx, q.(*Q)) }
+}
+
+func find[Q any](fn func(*Backend, context.Context, string, *Q) (catalog.Medium, error)) func(*Backend, context.Context, string, any) (catalog.Medium, error) {
+	return func(b *Backend, ctx context.Context, name string, q any) (catalog.Medium, error) {
+		return fn(b, ctx, name, q.(*Q))
+	}
+}
+
+func (b *Backend) findMedium(ctx context.Context, name string, _ any) (catalog.Medium, error) {
+	return b.volumes.FindAny(ctx, name)
+}
+
+func (b *Backend) findVolume(ctx context.Context, name string, _ any) (catalog.Medium, error) {
+	return b.volumes.Find(ctx, name)
+}
+
+func (b *Backend) findMediumOrVersion(ctx context.Context, name string, _ any) (catalog.Medium, error) {
+	name, _, err := mediaset.SplitSpec(name)
+	if err != nil {
+		return catalog.Medium{}, err
+	}
+	return b.volumes.FindAny(ctx, name)
+}
+
+func unlessOpening(q any) bool { return !q.(*atollv1.GetVolumeRequest).Open }
+
+// names returns the media that a request names.
+func (r *rpc) names(request any) []string {
+	m := request.(proto.Message).ProtoReflect()
+	field := m.Descriptor().Fields().ByName(r.medium)
+	if !field.IsList() {
+		return []string{m.Get(field).String()}
+	}
+	list := m.Get(field).List()
+	names := make([]string, list.Len())
+	for i := range names {
+		names[i] = list.Get(i).String()
+	}
+	return names
+}
+
+// rpcTable has the rows by the type of their requests.
+type rpcTable map[protoreflect.FullName]*rpc
+
+// newRPCTable indexes rows. A type of request that two procedures share gets no row, since
+// it would not tell them apart.
+func newRPCTable(rows []rpc) rpcTable {
+	byProcedure := map[string]*rpc{}
+	for i := range rows {
+		byProcedure[rows[i].procedure] = &rows[i]
+	}
+	table := rpcTable{}
+	for procedure, request := range procedures() {
+		row := byProcedure[procedure]
+		if _, shared := table[request]; shared {
+			row = nil
+		}
+		table[request] = row
+	}
+	return table
+}
+
+// procedures returns the type of request of each procedure in atoll.proto.
+func procedures() map[string]protoreflect.FullName {
+	all := map[string]protoreflect.FullName{}
+	services := atollv1.File_atoll_proto.Services()
+	for i := range services.Len() {
+		s := services.Get(i)
+		for j := range s.Methods().Len() {
+			m := s.Methods().Get(j)
+			all[fmt.Sprintf("/%s/%s", s.FullName(), m.Name())] = m.Input().FullName()
+		}
+	}
+	return all
+}
+
+// of returns the row for a request, or ErrDenied if there is none.
+func (t rpcTable) of(request any) (*rpc, error) {
+	if m, ok := request.(proto.Message); ok {
+		if row := t[proto.MessageName(m)]; row != nil {
+			return row, nil
+		}
+	}
+	return nil, fmt.Errorf("no permissions are declared for a %T: %w", request, atoll.ErrDenied)
+}

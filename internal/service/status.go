@@ -1,0 +1,104 @@
+package service
+
+import (
+	"context"
+	"fmt"
+	"sort"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/health"
+)
+
+// Status implements api.Backend. Without a quorum it answers within seconds with what this
+// server last knew.
+func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error) {
+	var out *atollv1.GetStatusResponse
+	var rising int
+	ok, err := b.monitor.WithSession(ctx, func(ctx context.Context) (err error) {
+		out = &atollv1.GetStatusResponse{}
+		rising, err = b.countMedia(ctx, out)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	h := b.monitor.Health()
+	if !ok {
+		out = &atollv1.GetStatusResponse{Stale: true}
+		h = controller.Summarize(append([]catalog.Problem{b.monitor.NoQuorum()}, h.Problems...))
+	} else if rising > 0 { // for the moment between a node's joining and the leader's audit
+		h = controller.Summarize(append(h.Problems, catalog.Problem{
+			Code: "replicas-missing", Severity: catalog.SeverityDegraded,
+			Text: fmt.Sprintf("media that are about to get more replicas, as nodes have joined: %d", rising), Fix: `that is automatic; "atoll node ls" shows the progress`,
+		}))
+	}
+	h = health.VisibleHealth(h, !health.PlainUser(ctx))
+	out.Health, out.Reasons, out.Notes, out.Problems = string(h.Grade), h.Reasons, h.Notes, health.ProblemMessages(h.Problems)
+	b.describeCluster(out)
+	return out, nil
+}
+
+// countMedia fills in what takes reading the catalog, and returns how many media are due
+// for more replicas.
+func (b *Backend) countMedia(ctx context.Context, out *atollv1.GetStatusResponse) (rising int, err error) {
+	st, count, usual := b.cat.State(), map[catalog.MediumKind]int32{}, b.defaultReplicas()
+	err = b.volumes.EachOf(ctx, "", func(r catalog.Medium) {
+		count[r.Kind]++
+		if !r.Policy.IsCoded() && r.Policy.Replicas < usual {
+			out.MediaBelowDefault++
+		}
+		if controller.RevisedPolicy(st, r, r, health.LeaderReplicas(st)).Replicas > r.Policy.Replicas {
+			rising++
+		}
+	})
+	if err != nil {
+		return 0, err
+	}
+	out.Volumes, out.FileSystems, out.Databases = count[catalog.KindVolume], count[catalog.KindFS], count[catalog.KindDB]
+	trash, err := b.cat.TrashNotes(ctx)
+	if err != nil {
+		return 0, err
+	}
+	for _, t := range trash {
+		out.Trashed++
+		out.TrashBytes += t.Bytes
+	}
+	out.Kept, err = b.kept(ctx)
+	return rising, err
+}
+
+// describeCluster fills in what this server has in memory.
+func (b *Backend) describeCluster(out *atollv1.GetStatusResponse) {
+	st := b.cat.State()
+	out.ClusterId, out.Name, out.Version, out.Demo = st.Cluster.ID.String(), st.Cluster.Name, b.opts.Version, b.opts.Demo
+	out.Now, out.Repair, out.Scrub = timestamppb.Now(), b.repair(st), scrubbed(st)
+	for _, n := range st.Nodes {
+		if n.State == catalog.NodeRemoved {
+			continue
+		}
+		out.NodesTotal++
+		if n.Up && !n.Report.Silent {
+			out.NodesUp++
+		}
+		if n.Up {
+			out.RawFreeBytes += n.Report.Free
+		}
+	}
+	u, copies := st.SpaceUse(), int64(b.defaultReplicas())
+	out.RawTotalBytes, out.RawUsedBytes, out.RawReservedBytes, out.RawReclaimableBytes = u.Total, u.Used, u.Reserved, u.Reclaimable
+	out.DefaultReplicas, out.UsableTotalBytes, out.UsableFreeBytes = int32(copies), u.Total/copies, (u.Free+u.Reclaimable)/copies
+	for _, p := range st.Processes {
+		out.Processes = append(out.Processes, &atollv1.Process{
+			Id: p.ID.String(), Host: p.Host, Pid: int32(p.PID), Roles: p.Roles, Api: p.API, Nbd: p.NBD, Wire: p.Wire,
+			Version: p.Version, Started: timestamppb.New(p.Started), Answering: p.ID == b.session().ID(),
+			Media: int32(p.Duty.Media), Work: p.Duty.Work,
+		})
+	}
+	sort.Slice(out.Processes, func(i, j int) bool {
+		return out.Processes[i].Started.AsTime().Before(out.Processes[j].Started.AsTime())
+	})
+}

@@ -1,0 +1,270 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// trashNote is the note on what goes to the trash now.
+func (b *Backend) trashNote(source string, expires time.Time) catalog.Trash {
+	now := time.Now().UTC()
+	if expires.IsZero() {
+		expires = now.Add(b.opts.TrashKeep)
+	}
+	return catalog.Trash{Removed: now, Expires: expires, Source: source}
+}
+
+func trashMessage(m catalog.Medium) *atollv1.TrashEntry {
+	return &atollv1.TrashEntry{
+		Id: m.ID.String(), Path: m.Name, Owner: m.Owner, SizeBytes: m.Size, Removed: timestamppb.New(m.Trash.Removed),
+		Expires: timestamppb.New(m.Trash.Expires), Created: timestamppb.New(m.Created), Number: number(m), Kind: string(m.Kind),
+		Source: m.Trash.Source, Bytes: m.Trash.Bytes,
+	}
+}
+
+// unused sees to it that nobody uses a volume here, and closes it if it is open.
+// ErrBusy when clients are connected: one that has just left may not be gone
+// yet, so that is waited for a little.
+func (b *Backend) unused(ctx context.Context, rec catalog.Medium) error {
+	busy := func(what string) error {
+		return api.WithHint(fmt.Errorf("%s %s: %w", mediaset.Called(rec), what, atoll.ErrBusy), "disconnect its clients first")
+	}
+	if err := mediaset.RequireDetached(rec); err != nil {
+		return err
+	}
+	for try := 0; ; try++ {
+		n := b.volumes.CountClients(ctx, rec.Name)
+		if n == 0 && b.volumes.CloseID(ctx, rec.ID) {
+			return nil
+		}
+		switch {
+		case settings.Staging.Of(rec) != "":
+			return api.WithHint(fmt.Errorf("volume %q has an import in progress: %w", rec.Name, atoll.ErrBusy), "wait for the import or stop it; an inactive import is rolled back after a minute")
+		case try >= 50 && n > 0:
+			return busy(fmt.Sprintf("has %d NBD connections", n))
+		case try >= 50:
+			return busy("is in use")
+		}
+		select {
+		case <-time.After(20 * time.Millisecond):
+		case <-ctx.Done():
+			return fmt.Errorf("wait for the clients of volume %q: %w", rec.Name, atoll.ErrTimeout)
+		}
+	}
+}
+
+// discard moves a volume that this server may deal with to the trash.
+func (b *Backend) discard(ctx context.Context, rec catalog.Medium, note catalog.Trash) (catalog.Medium, error) {
+	note.Bytes = b.describe(rec).GetLogBytes()
+	for range maxTries {
+		if err := b.unused(ctx, rec); err != nil {
+			return rec, err
+		}
+		now, err := b.cat.Medium(ctx, rec.ID)
+		if err == nil && (now.State != catalog.MediumLive || now.Name != rec.Name) {
+			err = fmt.Errorf("volume %q: %w", rec.Name, atoll.ErrNotExist)
+		}
+		if err != nil {
+			return rec, err
+		}
+		out, err := b.cat.TrashMedium(ctx, now, note)
+		if err == nil {
+			b.log.Info("medium moved to the trash", "medium", out.ID, "name", out.Name, "expires", out.Trash.Expires, "source", out.Trash.Source)
+		}
+		if !errors.Is(err, atoll.ErrConflict) {
+			return out, err
+		}
+	}
+	return rec, fmt.Errorf("move volume %q to the trash: %w", rec.Name, atoll.ErrConflict)
+}
+
+// moveToTrashHere is MoveToTrash at the primary.
+func (b *Backend) moveToTrashHere(ctx context.Context, rec catalog.Medium, r *atollv1.MoveToTrashRequest) (*atollv1.TrashEntry, error) {
+	var expires time.Time
+	if r.Expires != nil {
+		expires = r.Expires.AsTime()
+	}
+	rec, err := b.discard(ctx, rec, b.trashNote(cmp.Or(r.Source, "user"), expires))
+	if err != nil {
+		return nil, err
+	}
+	return trashMessage(rec), nil
+}
+
+// deleteVolumeHere is DeleteVolume at the primary. It goes to the trash, unless that keeps
+// nothing or the caller wants it gone now.
+func (b *Backend) deleteVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error) {
+	out := &atollv1.DeleteVolumeResponse{Bytes: b.describe(rec).GetLogBytes()}
+	if r.DryRun {
+		if err := mediaset.RequireDetached(rec); err != nil {
+			return nil, err
+		}
+		if n := b.volumes.CountClients(ctx, rec.Name); n > 0 {
+			return nil, api.WithHint(fmt.Errorf("%s has %d NBD connections: %w", mediaset.Called(rec), n, atoll.ErrBusy), "disconnect its clients first")
+		}
+		o, err := b.volumes.Acquire(ctx, rec) // only an open one tells its size
+		if err == nil {
+			out.Bytes = b.describe(rec).GetLogBytes()
+			b.volumes.Put(o)
+		}
+		return out, nil
+	}
+	note := b.trashNote("user", time.Time{})
+	rec, err := b.discard(ctx, rec, note)
+	if err != nil {
+		return nil, err
+	}
+	if r.Now || b.opts.TrashKeep == 0 {
+		_, err := b.cat.PurgeMedium(ctx, rec.ID)
+		return out, err
+	}
+	out.TrashId, out.Expires = rec.ID.String(), timestamppb.New(rec.Trash.Expires)
+	return out, nil
+}
+
+// ListTrash implements api.Trash.
+func (b *Backend) ListTrash(ctx context.Context, r *atollv1.ListTrashRequest) (*atollv1.ListTrashResponse, error) {
+	limit := int(r.Limit)
+	if limit <= 0 || limit > 1000 {
+		limit = 1000
+	}
+	var after atoll.MediumID
+	if r.After != "" {
+		id, err := atoll.ParseMediumID(r.After)
+		if err != nil {
+			return nil, err
+		}
+		after = id
+	}
+	media, err := b.cat.Trashed(ctx, after, limit)
+	if err != nil {
+		return nil, err
+	}
+	out := &atollv1.ListTrashResponse{}
+	for _, m := range media {
+		out.Entries = append(out.Entries, trashMessage(m))
+	}
+	if len(media) == limit {
+		out.Next = media[limit-1].ID.String()
+	}
+	return out, nil
+}
+
+// trashed finds one medium in the trash: by id, or the one that was removed last
+// from a path, of an owner if that is not empty.
+func (b *Backend) trashed(ctx context.Context, id, path, owner string) (catalog.Medium, error) {
+	if id != "" {
+		mid, err := atoll.ParseMediumID(id)
+		if err != nil {
+			return catalog.Medium{}, err
+		}
+		m, err := b.cat.Medium(ctx, mid)
+		if err == nil && m.State != catalog.MediumTrashed {
+			err = fmt.Errorf("medium %v is not in the trash: %w", mid, atoll.ErrNotExist)
+		}
+		return m, err
+	}
+	all, err := b.cat.Trashed(ctx, 0, 0)
+	if err != nil {
+		return catalog.Medium{}, err
+	}
+	all = slices.DeleteFunc(all, func(m catalog.Medium) bool { return m.Name != path || owner != "" && m.Owner != owner })
+	if len(all) == 0 {
+		return catalog.Medium{}, api.WithHint(fmt.Errorf("the trash has nothing named %q: %w", path, atoll.ErrNotExist), `"atoll volume trash ls" lists the trash`)
+	}
+	return slices.MaxFunc(all, func(a, b catalog.Medium) int { return a.Trash.Removed.Compare(b.Trash.Removed) }), nil
+}
+
+// unchecked ends a check of a medium in the trash that is under way here.
+func (b *Backend) unchecked(ctx context.Context, m catalog.Medium) error {
+	limit := time.NewTimer(mediaset.CloseTimeout)
+	defer limit.Stop()
+	for !b.volumes.CloseID(ctx, m.ID) {
+		select {
+		case <-time.After(20 * time.Millisecond):
+			continue
+		case <-limit.C:
+		case <-ctx.Done():
+		}
+		return fmt.Errorf("volume %q in the trash is being checked: %w", m.Name, atoll.ErrBusy)
+	}
+	return nil
+}
+
+// findToRestore also puts the medium's id into the request: another may be removed from
+// the same path meanwhile.
+func (b *Backend) findToRestore(ctx context.Context, path string, r *atollv1.RestoreTrashRequest) (catalog.Medium, error) {
+	m, err := b.trashed(ctx, r.Id, path, "")
+	if err == nil {
+		r.Id = m.ID.String()
+	}
+	return m, err
+}
+
+// restoreTrashHere is RestoreTrash at the primary.
+func (b *Backend) restoreTrashHere(ctx context.Context, old catalog.Medium, r *atollv1.RestoreTrashRequest) (*atollv1.Entry, error) {
+	if err := b.unchecked(ctx, old); err != nil {
+		return nil, err
+	}
+	to := cmp.Or(r.NewPath, old.Name)
+	m, err := b.cat.RestoreMedium(ctx, old.ID, to, !r.NoParents)
+	if errors.Is(err, atoll.ErrExist) {
+		err = api.WithHint(fmt.Errorf("restore %q to %q: that name is taken: %w", old.Name, to, atoll.ErrExist), "restore it under another name")
+	}
+	if err != nil {
+		return nil, mediaset.Named(err, old)
+	}
+	b.log.Info("medium restored from the trash", "medium", m.ID, "name", m.Name)
+	return b.describeEntry(ctx, catalog.Entry{Path: m.Name, Medium: &m})
+}
+
+// PurgeTrash implements api.Trash.
+func (b *Backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) (*atollv1.PurgeTrashResponse, error) {
+	if r.Id == "" && r.ExpiredBefore == nil && !r.All {
+		return nil, fmt.Errorf("purge: want an ID, a time or all: %w", atoll.ErrInvalid)
+	}
+	var list []catalog.Medium
+	if r.Id != "" {
+		m, err := b.trashed(ctx, r.Id, "", "")
+		if err != nil {
+			return nil, err
+		}
+		list = []catalog.Medium{m}
+	} else {
+		all, err := b.cat.Trashed(ctx, 0, 0)
+		if err != nil {
+			return nil, err
+		}
+		list = slices.DeleteFunc(all, func(m catalog.Medium) bool { return !r.All && m.Trash.Expires.After(r.ExpiredBefore.AsTime()) })
+	}
+	out := &atollv1.PurgeTrashResponse{}
+	for _, m := range list {
+		if err := b.unchecked(ctx, m); err != nil {
+			return nil, err
+		}
+		gone, err := b.cat.PurgeMedium(ctx, m.ID)
+		if errors.Is(err, atoll.ErrNotExist) {
+			continue // somebody else was faster
+		}
+		if err != nil {
+			return nil, err
+		}
+		out.Removed++
+		out.Bytes += gone.Trash.Bytes
+		b.log.Info("medium purged from the trash", "medium", m.ID, "name", gone.Name)
+	}
+	return out, nil
+}

@@ -1,0 +1,99 @@
+package settings
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// A schedule is a list of rules, such as
+//
+//	hourly=24,daily=7,weekly=4,monthly=12,yearly=10,every=15m:8
+//
+// each of which wants a version at the beginning of every period (UTC; weeks
+// begin on Monday) and keeps the given number of those it asked for. A version
+// that several rules want is made once, and goes when no rule keeps it. Versions
+// that are protected, and those that users made, are never touched.
+
+// Rule is one rule of a schedule.
+type Rule struct {
+	Name  string        // hourly … yearly, or every-15m
+	Every time.Duration // of an "every" rule, else 0
+	Keep  int
+}
+
+// Bounds of schedules.
+const (
+	maxKeep  = 10000
+	maxRules = 16
+	minEvery = time.Minute
+	maxEvery = 366 * 24 * time.Hour
+)
+
+// ParseSchedule reads a schedule; "" is none.
+func ParseSchedule(text string) ([]Rule, error) {
+	if strings.TrimSpace(text) == "" {
+		return nil, nil
+	}
+	bad := func(part, why string) ([]Rule, error) {
+		return nil, api.WithHint(fmt.Errorf("schedule %q: %q %s: %w", text, part, why, atoll.ErrInvalid), "an example is hourly=24,daily=7,every=15m:8")
+	}
+	var rules []Rule
+	seen := map[string]bool{}
+	for part := range strings.SplitSeq(text, ",") {
+		part = strings.TrimSpace(part)
+		name, value, ok := strings.Cut(part, "=")
+		if !ok {
+			return bad(part, "is not a rule")
+		}
+		r := Rule{Name: name}
+		switch name {
+		case "hourly", "daily", "weekly", "monthly", "yearly":
+		case "every":
+			period, count, ok := strings.Cut(value, ":")
+			d, err := time.ParseDuration(period)
+			if !ok || err != nil || d < minEvery || d > maxEvery || d%time.Second != 0 {
+				return bad(part, fmt.Sprintf("wants a time of %s or more and a number, as 15m:8", minEvery))
+			}
+			r.Every, value, r.Name = d, count, "every-"+period
+		default:
+			return bad(part, "is not a known period")
+		}
+		n, err := strconv.Atoi(value)
+		if err != nil || n < 1 || n > maxKeep {
+			return bad(part, fmt.Sprintf("wants a number from 1 to %d", maxKeep))
+		}
+		if r.Keep = n; seen[r.Name] {
+			return bad(part, "appears twice")
+		}
+		seen[r.Name] = true
+		rules = append(rules, r)
+	}
+	if len(rules) > maxRules {
+		return bad(text, fmt.Sprintf("has more than %d rules", maxRules))
+	}
+	return rules, nil
+}
+
+// Period returns the beginning of the period that t lies in.
+func (r Rule) Period(t time.Time) time.Time {
+	t = t.UTC()
+	day := time.Date(t.Year(), t.Month(), t.Day(), 0, 0, 0, 0, time.UTC)
+	switch r.Name {
+	case "hourly":
+		return t.Truncate(time.Hour)
+	case "daily":
+		return day
+	case "weekly":
+		return day.AddDate(0, 0, -(int(day.Weekday())+6)%7)
+	case "monthly":
+		return time.Date(t.Year(), t.Month(), 1, 0, 0, 0, 0, time.UTC)
+	case "yearly":
+		return time.Date(t.Year(), 1, 1, 0, 0, 0, 0, time.UTC)
+	}
+	return time.Unix(t.Unix()-t.Unix()%int64(r.Every/time.Second), 0).UTC()
+}

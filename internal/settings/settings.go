@@ -1,0 +1,150 @@
+package settings
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/qos"
+)
+
+// Settings are those of one medium. When it is made, a zero field asks for the default.
+type Settings struct {
+	Cache       CacheMode
+	Description string
+	Keyspace    Keyspace
+	Redundancy  catalog.Policy
+	Limits      qos.Limits
+	Quota       int64  // bytes; 0 is none
+	Schedule    string // as ParseSchedule reads it
+}
+
+// CacheMode says when a write to a block volume is acknowledged.
+type CacheMode string
+
+// The cache modes.
+const (
+	Writeback    CacheMode = "writeback"
+	Writethrough CacheMode = "writethrough"
+)
+
+// Keyspace says whether each type of a database has keys of its own.
+type Keyspace string
+
+// The keyspaces.
+const (
+	Unified Keyspace = "unified"
+	Split   Keyspace = "split"
+)
+
+// KeyspaceProperty is the property by which clients choose the keyspace of a new database.
+const KeyspaceProperty = "keyspace"
+
+// declarations has every setting.
+func declarations() []declaration {
+	return []declaration{
+		declare(rules{key: "cache", mutable: atCreation, inherited: true}, value[CacheMode]{
+			field: func(s *Settings) *CacheMode { return &s.Cache }, codec: text[CacheMode](),
+			byDefault: Writeback, storeDefault: true, check: oneOf("cache mode", Writeback, Writethrough),
+		}),
+		declare(rules{key: "description", mutable: anytime, access: settable}, value[string]{
+			field: func(s *Settings) *string { return &s.Description }, codec: text[string](), // the catalog bounds its length
+		}),
+		declare(rules{key: KeyspaceProperty, only: catalog.KindDB, mutable: never, inherited: true, access: asProperty}, value[Keyspace]{
+			field: func(s *Settings) *Keyspace { return &s.Keyspace }, codec: text[Keyspace](),
+			byDefault: Unified, check: oneOf("keyspace", Unified, Split),
+		}),
+		// Whether the cluster has nodes enough, and its default, are for the caller to know.
+		declare(rules{key: "redundancy", access: inPolicy, mutable: anytime, inherited: true}, value[catalog.Policy]{
+			field: func(s *Settings) *catalog.Policy { return &s.Redundancy }, codec: codec[catalog.Policy]{loadPolicy, storePolicy},
+			byDefault: catalog.Policy{Replicas: catalog.DefaultReplicas}, storeDefault: true, check: checkPolicy,
+		}),
+		declare(rules{key: reserved + "limits", mutable: anytime}, value[qos.Limits]{
+			field: func(s *Settings) *qos.Limits { return &s.Limits }, codec: encoded(parseLimits, formatLimits),
+			check: func(l qos.Limits) error { return l.Check() },
+		}),
+		declare(rules{key: reserved + "quota", mutable: anytime}, value[int64]{
+			field: func(s *Settings) *int64 { return &s.Quota }, codec: encoded(parseBytes, formatBytes), check: checkQuota,
+		}),
+		declare(rules{key: reserved + "schedule", mutable: anytime}, value[string]{
+			field: func(s *Settings) *string { return &s.Schedule }, codec: text[string](),
+			check: func(s string) error { _, err := ParseSchedule(s); return err },
+		}),
+	}
+}
+
+func oneOf[T ~string](what string, a, b T) func(T) error {
+	return func(v T) error {
+		if v != a && v != b {
+			return fmt.Errorf("%s %q: want %s or %s: %w", what, v, a, b, atoll.ErrInvalid)
+		}
+		return nil
+	}
+}
+
+func loadPolicy(m *catalog.Medium, _ string) catalog.Policy { return m.Policy }
+
+// storePolicy keeps the size of segments, and notes a code of which shards may remain.
+func storePolicy(m *catalog.Medium, _ string, p catalog.Policy) {
+	if old := m.Policy.Code(); m.Policy.IsCoded() && old != p.Code() && !slices.Contains(m.FormerCodes, old) {
+		m.FormerCodes = append(slices.Clone(m.FormerCodes), old)
+	}
+	p.Segment = cmp.Or(p.Segment, m.Policy.Segment)
+	m.Policy = p
+}
+
+func checkPolicy(p catalog.Policy) error {
+	_, err := catalog.ParseRedundancy(p.Redundancy())
+	return err
+}
+
+// storedLimit is a limit in a medium's record, under its kind's name.
+type storedLimit struct {
+	Rate   int64 `json:"rate"`
+	Burst  int64 `json:"burst,omitempty"`
+	Length int64 `json:"length,omitempty"` // seconds
+}
+
+// parseLimits takes what cannot be read to limit nothing.
+func parseLimits(text string) (out qos.Limits) {
+	var stored map[string]storedLimit
+	if json.Unmarshal([]byte(text), &stored) != nil {
+		return out
+	}
+	for name, l := range stored {
+		if k, err := qos.ParseKind(name); err == nil {
+			out[k] = qos.Limit{Rate: l.Rate, Burst: l.Burst, Length: time.Duration(l.Length) * time.Second}
+		}
+	}
+	return out
+}
+
+func formatLimits(l qos.Limits) string {
+	stored := map[string]storedLimit{}
+	for k, x := range l {
+		if x != (qos.Limit{}) {
+			stored[qos.Kind(k).String()] = storedLimit{x.Rate, x.Burst, int64(x.Length / time.Second)}
+		}
+	}
+	text, _ := json.Marshal(stored) // numbers cannot fail
+	return string(text)
+}
+
+func parseBytes(text string) int64 {
+	n, _ := strconv.ParseInt(text, 10, 64)
+	return max(n, 0)
+}
+
+func formatBytes(n int64) string { return strconv.FormatInt(n, 10) }
+
+func checkQuota(n int64) error {
+	if n < 0 {
+		return fmt.Errorf("quota of %d bytes: want 0 or more: %w", n, atoll.ErrInvalid)
+	}
+	return nil
+}

@@ -1,0 +1,5 @@
+// ESLint's recommended rules, for the console (browsers) and examples (Node.js).
+const js = require("@eslint/js");
+const globals = require("globals");
+
+module.exports = [js.configs.recommended, { languageOptions: { globals: { ...globals.browser, ...globals.node } } }];

@@ -1,0 +1,80 @@
+#!/usr/bin/env bash
+# Lints the files that were added since the released commit, tests included, and
+# checks the types of those that are not tests. Released files, moved or not, are
+# left as they are.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+go=${GO:-go}
+released=$(cat scripts/released-commit)
+if ! git cat-file -e "$released^{commit}" 2>/dev/null; then
+  echo "lint: commit $released is not in this checkout's history; get it with: git fetch --unshallow" >&2
+  exit 1
+fi
+failed=0
+
+# added lists the new files that match the patterns, committed or not.
+added() {
+  git diff --name-only --find-renames -l0 --diff-filter=A "$released" -- "$@"
+  git ls-files --others --exclude-standard -- "$@"
+}
+
+# without_tests passes on the names of source files.
+without_tests() { grep -Ev '(^|/)(testdata|tests?)/|(^|/)test_|[._]test\.' || true; }
+
+# by_package runs a checker that takes whole Go packages, and drops what it says
+# about released files. Anything else that it prints, such as an error of its
+# own, counts.
+by_package() {
+  local out status=0
+  out=$("$@" "${packages[@]}" 2>&1) || status=$?
+  [ $status -eq 0 ] && return
+  [ -n "$out" ] || out="$* ended with status $status"
+  out=$(awk -F: 'NR == FNR { new[$0]; next }
+    /^(#|go: downloading)/ { next }
+    /^[^ \t:]+\.go:[0-9]+/ { sub(/^\.\//, ""); old = !($1 in new) && $0 !~ /\(compile\)$/ }
+    !/^([^ \t:]+\.go:[0-9]+|[ \t])/ { old = 0 }
+    !old' <(printf '%s\n' "${files[@]}") - <<<"$out")
+  [ -z "$out" ] || { echo "$out"; failed=1; }
+}
+
+mapfile -t files < <(added '*.go')
+if [ ${#files[@]} -gt 0 ]; then
+  echo "lint: gofmt, vet and staticcheck on ${#files[@]} Go files"
+  mapfile -t packages < <(dirname "${files[@]/#/./}" | grep -v /testdata | sort -u)
+  unformatted=$("$($go env GOROOT)/bin/gofmt" -l "${files[@]}")
+  [ -z "$unformatted" ] || { echo "gofmt would change: $unformatted"; failed=1; }
+  by_package "$go" vet
+  by_package "$go" tool staticcheck
+fi
+
+# The tools for other languages are installed, below bin/, when there is a file for them.
+mapfile -t files < <(added '*.js' '*.mjs')
+if [ ${#files[@]} -gt 0 ]; then
+  echo "lint: eslint and tsc on ${#files[@]} JavaScript files"
+  [ -x bin/_lint/node_modules/.bin/tsc ] ||
+    npm install --silent --no-save --prefix bin/_lint eslint@9 @eslint/js@9 globals@15 typescript@5 @types/node@20
+  NODE_PATH=bin/_lint/node_modules bin/_lint/node_modules/.bin/eslint --config scripts/eslint.config.cjs "${files[@]}" || failed=1
+  mapfile -t sources < <(printf '%s\n' "${files[@]}" | without_tests)
+  if [ ${#sources[@]} -gt 0 ]; then
+    # tsc follows imports into released files; only what it says of new ones counts.
+    out=$(bin/_lint/node_modules/.bin/tsc --checkJs --allowJs --noEmit --strict --target es2022 --module es2022 \
+      --moduleResolution bundler --skipLibCheck --typeRoots bin/_lint/node_modules/@types "${sources[@]}") || true
+    if grep -F -e 'error TS5' -e 'error TS6' -f <(printf '%s(\n' "${sources[@]}") <<<"$out"; then failed=1; fi
+  fi
+fi
+
+mapfile -t files < <(added '*.py')
+if [ ${#files[@]} -gt 0 ]; then
+  echo "lint: ruff and mypy on ${#files[@]} Python files"
+  PATH=$PATH:$PWD/bin/_lint/python/bin
+  if ! command -v ruff >/dev/null || ! command -v mypy >/dev/null; then
+    command -v micromamba >/dev/null || { echo "lint: install ruff and mypy, or micromamba" >&2; exit 1; }
+    micromamba create -q -y -p "$PWD/bin/_lint/python" -c conda-forge ruff mypy
+  fi
+  ruff check --quiet --no-cache "${files[@]}" || failed=1
+  mapfile -t sources < <(printf '%s\n' "${files[@]}" | without_tests)
+  if [ ${#sources[@]} -gt 0 ]; then
+    mypy --disallow-untyped-defs --follow-imports=silent --ignore-missing-imports --cache-dir=bin/_lint/mypy "${sources[@]}" || failed=1
+  fi
+fi
+exit $failed

@@ -1,0 +1,29 @@
+#!/usr/bin/env bash
+# Records the public interfaces of the released commit (or of the one given) in
+# cmd/atoll/testdata/released, for TestReleasedInterfaces and TestReleasedGoAPI.
+# Run it after changing scripts/released-commit or what those tests describe.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+commit=${1:-$(cat scripts/released-commit)}
+GO=${GO:-go}
+out=$PWD/cmd/atoll/testdata/released
+src=$(mktemp -d)
+trap 'rm -rf "$src"' EXIT
+git archive "$commit" | tar -x -C "$src"
+
+rm -f "$src"/cmd/atoll/*_test.go
+mkdir -p "$out" "$src/cmd/atoll/testdata"
+cp cmd/atoll/surface_test.go "$src/cmd/atoll/"
+cp cmd/atoll/testdata/describe.py "$src/cmd/atoll/testdata/"
+if ! grep -q '^func commandTree' "$src"/cmd/atoll/*.go; then
+  # The first release builds its command tree inside run.
+  {
+    echo 'package main'
+    echo 'import ("github.com/spf13/cobra"; "github.com/atollstore/atoll/internal/cli")'
+    echo 'func commandTree(app *cli.App) *cobra.Command {'
+    grep -E 'root := |root\.AddCommand' "$src/cmd/atoll/main.go"
+    echo 'return root }'
+  } >"$src/cmd/atoll/tree_test.go"
+fi
+(cd "$src" && $GO test -vet=off -count=1 -run TestReleasedInterfaces ./cmd/atoll -record "$out")
+$GO test -vet=off -count=1 -run TestReleasedGoAPI ./cmd/atoll -record "$out" -record-from "$src"

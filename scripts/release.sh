@@ -1,0 +1,20 @@
+#!/usr/bin/env bash
+# Prints the path of the released program, which the tests of compatibility run.
+# It is built from this repository's history once, into the user's cache.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+commit=${1:-$(cat scripts/released-commit)}
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/atoll/$commit
+if [ ! -x "$cache/atoll" ]; then
+  if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
+    echo "commit $commit is not in this checkout's history; get it with: git fetch --unshallow" >&2
+    exit 3
+  fi
+  mkdir -p "$cache"
+  src=$(mktemp -d "$cache/src.XXXXXX")
+  trap 'rm -rf "$src"' EXIT
+  git archive "$commit" | tar -x -C "$src"
+  (cd "$src" && CGO_ENABLED=0 ${GO:-go} build -buildvcs=false -o atoll ./cmd/atoll) >&2
+  mv "$src/atoll" "$cache/atoll"
+fi
+echo "$cache/atoll"
