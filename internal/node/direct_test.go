@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
@@ -119,11 +120,14 @@ func TestDirect(t *testing.T) {
 
 // Nodes do not take appends while they are paused, stopped, busy, or another
 // committer's, and leave them as they are.
-func TestDirectRefused(t *testing.T) {
+func TestDirectRefused(t *testing.T) { synctest.Test(t, testDirectRefused) }
+
+func testDirectRefused(t *testing.T) {
 	_, nodes, writers := directNodes(t)
 	c := nodes[0].(*Node).opts.Committer
 	refused := func(why string, nodes []wire.Node) {
 		t.Helper()
+		synctest.Wait() // or the committer's goroutine could be the reason
 		if _, taken := sendDirect(nodes, writers); taken {
 			t.Errorf("taken although %s", why)
 		}
@@ -134,11 +138,14 @@ func TestDirectRefused(t *testing.T) {
 	nodes[2].(*Node).Pause()
 	refused("a node is paused", nodes)
 	nodes[2].(*Node).Resume()
+	synctest.Wait() // for the round that this begins
 	c.mu.turn <- struct{}{}
 	refused("a round is at work", nodes)
 	a := writers[1].batch(1)
 	nodes[1].Append(a)
-	for c.crowd.Load() == 0 { // the goroutine found that it must wait
+	synctest.Wait()
+	if c.crowd.Load() == 0 {
+		t.Error("the goroutine did not notice that it must wait")
 	}
 	<-c.mu.turn
 	must(t, (<-writers[1].done).Err)
