@@ -80,14 +80,8 @@ func (a *ReplicaAudit) Run(ctx context.Context, st *catalog.State) error {
 			revised[m.ID] = p
 		}
 	}
-	for id, p := range revised {
-		old := byID[id].Policy
-		// Where copysets of the old size stay, its primary has to move the data.
-		moves := p.Replicas > old.Replicas && (wanted[old.Replicas] || st.DataShards(old.Replicas) > 0)
-		if err := a.revise(ctx, id, old, p, moves); err != nil {
-			return err
-		}
-	}
+	// The numbers come before the policies: status shows a policy that is due to rise and a
+	// copyset of an unwanted size, and must show one of them at every moment.
 	// A medium that is created meanwhile may rely on a number that goes here. The change
 	// starts another audit, which puts it back.
 	for n := 1; n <= atoll.MaxCopies; n++ {
@@ -95,6 +89,14 @@ func (a *ReplicaAudit) Run(ctx context.Context, st *catalog.State) error {
 			if err := s.cat.SetCopiesWanted(ctx, n, wanted[n]); err != nil {
 				return err
 			}
+		}
+	}
+	for id, p := range revised {
+		old := byID[id].Policy
+		// Where copysets of the old size stay, its primary has to move the data.
+		moves := p.Replicas > old.Replicas && (wanted[old.Replicas] || st.DataShards(old.Replicas) > 0)
+		if err := a.revise(ctx, id, old, p, moves); err != nil {
+			return err
 		}
 	}
 	return a.reviseCodes(ctx, st, media)

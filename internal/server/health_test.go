@@ -105,10 +105,11 @@ func TestReplicasRiseWithNodes(t *testing.T) {
 				t.Errorf("reserved space counts as usable: %v", st)
 			}
 
-			list, err := second.control.Media(t.Context(), "", "", 10)
-			if err != nil {
-				t.Fatal(err)
-			}
+			var list []*atollv1.Volume
+			eventually(t, "the primary answers in time with its figures", func() bool {
+				list, _ = second.control.Media(t.Context(), "", "", 10)
+				return slices.ContainsFunc(list, func(v *atollv1.Volume) bool { return v.Name == "open" && v.MappedBytes != nil })
+			})
 			for _, v := range list {
 				if want := map[bool]int32{true: 1, false: 3}[v.Name == "lone"]; v.Replicas != want {
 					t.Errorf("%s has %d replicas, want %d", v.Name, v.Replicas, want)
