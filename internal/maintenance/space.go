@@ -15,9 +15,9 @@ import (
 
 const (
 	// drainStill is how long a visit goes on without a gain, and drainAgain when a medium
-	// is visited again.
+	// is visited again: at the next pass, before a writer that waits for the space gives up.
 	drainStill = time.Second
-	drainAgain = 4 * time.Second
+	drainAgain = time.Second
 	// deadPass is of how many media one pass looks for a primary that died.
 	deadPass = 64
 )
