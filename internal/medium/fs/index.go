@@ -44,7 +44,7 @@ func openIndex(ctx context.Context, vol *volume.Volume, o Options, table int64) 
 	if err != nil {
 		return nil, err
 	}
-	return &index{Index: x, loading: true}, nil
+	return &index{Index: x, loading: true, totals: totals{fold: make(chan struct{}, 1)}}, nil
 }
 
 // get returns a copy of a value, ErrNotExist if there is none.

@@ -120,7 +120,7 @@ type totals struct {
 	rounds  epochs        // of batches: what one round counted is folded when all its batches are in
 	mu      sync.Mutex
 	dirs    [2]map[uint64]bool // of this round and of the one that is folded
-	fold    sync.Mutex         // held by who folds
+	fold    chan struct{}      // holds a token while somebody folds, which includes waits
 
 	inodes atomic.Int64 // that have a name; in memory, so that statfs is exact and waits for nothing
 }
@@ -254,8 +254,8 @@ func (f *FS) fold(ctx context.Context) error {
 	if !t.on || f.opts.ReadOnly {
 		return nil
 	}
-	t.fold.Lock()
-	defer t.fold.Unlock()
+	t.fold <- struct{}{}
+	defer func() { <-t.fold }()
 	round := t.rounds.now.Load()
 	t.mu.Lock()
 	n := len(t.dirs[round&1])
