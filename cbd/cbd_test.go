@@ -275,6 +275,16 @@ func TestData(t *testing.T) {
 	want(t, x, x.Create("/y", me, 10*gib), -cbd.Failed)
 }
 
+// openDisk opens /disk for a client whose deadline is too short for a busy machine.
+func openDisk(x *cbd.CBDClient) (fd int) {
+	for range 100 {
+		if fd = x.Open("/disk", me); fd >= 0 {
+			break
+		}
+	}
+	return fd
+}
+
 // What fails on the server has its code.
 func TestDataErrors(t *testing.T) {
 	c := start(t)
@@ -282,7 +292,7 @@ func TestDataErrors(t *testing.T) {
 	want(t, x, x.Create("/disk", me, 10*gib), 0)
 	fd := x.Open("/disk", me)
 	hasty := c.client("atoll.ioTimeoutMS=300") // for what is tried until the deadline
-	want(t, hasty, hasty.Open("/disk", me), fd)
+	want(t, hasty, openDisk(hasty), fd)
 	for _, r := range []struct {
 		kind error
 		code int
@@ -358,7 +368,7 @@ func TestDeadlines(t *testing.T) {
 	slow := c.client()
 	want(t, slow, slow.Create("/disk", me, 10*gib), 0)
 	x := c.client("atoll.ioTimeoutMS=200")
-	fd := x.Open("/disk", me)
+	fd := openDisk(x)
 	release := make(chan struct{})
 	c.before(func() error { <-release; return nil })
 	began := time.Now()

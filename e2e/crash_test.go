@@ -224,8 +224,7 @@ func filesystemCrash(t *testing.T, kind string) {
 				t.Errorf("round %d: synced file %d of %d is wrong: %d bytes, %v", round, i, synced, len(got), err)
 			}
 		}
-		// A process that is just being started holds what this one has open.
-		eventually(t, "umount", func() bool { return command(t, nil, "", "umount", m.dir).code == 0 })
+		unmount(t, m.dir)
 		fsck(t, kind, m.at.Device)
 		run(t, "mount", m.at.Device, m.dir)
 		for _, f := range glob(t, m.dir, "file*") {
@@ -302,8 +301,7 @@ func TestAttach(t *testing.T) {
 		t.Errorf("after the refused detach: %q, %v", got, err)
 	}
 	f.Close()
-	s.atoll("volume", "detach", m.volume)
-	m.at.PID = 0
+	m.mustDetach()
 	if r := s.try("volume", "detach", m.volume); r.code != 3 {
 		t.Errorf("detached twice: %+v", r)
 	}
@@ -315,11 +313,10 @@ func TestAttach(t *testing.T) {
 		t.Error("a read-only attachment takes writes")
 	}
 	// --mkfs leaves an existing file system alone.
-	s.atoll("volume", "detach", m.volume)
+	m.mustDetach()
 	m.attach("--mkfs", "ext4", "--mount", m.dir)
 	if _, err := os.Stat(filepath.Join(m.dir, "hello")); err != nil {
 		t.Errorf("--mkfs made a file system over one: %v", err)
 	}
-	s.atoll("volume", "detach", m.volume)
-	m.at.PID = 0
+	m.mustDetach()
 }

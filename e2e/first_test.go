@@ -63,8 +63,13 @@ func TestFirstSteps(t *testing.T) {
 	if r := s.try("volume", "bench", "disk1", "--pattern", "randwrite"); r.code != 2 {
 		t.Errorf("bench overwrites without --yes: %+v", r)
 	}
-	if out := s.atoll("volume", "bench", "disk1", "--pattern", "randwrite", "--yes", "--fua", "--duration", "500ms"); !strings.Contains(out, "/s") {
-		t.Errorf("bench says %q", out)
+	var bench result
+	eventually(t, "the disk finishes a write within the benchmark", func() bool {
+		bench = s.try("volume", "bench", "disk1", "--pattern", "randwrite", "--yes", "--fua", "--duration", "500ms")
+		return !strings.Contains(bench.err, "no request finished")
+	})
+	if bench.code != 0 || !strings.Contains(bench.out, "/s") {
+		t.Errorf("bench says %+v", bench)
 	}
 	if out := s.atoll("volume", "rm", "disk1", "-n"); !strings.Contains(out, "would move disk1 to the trash") {
 		t.Errorf("rm -n says %q", out)
@@ -188,10 +193,10 @@ func TestCompletion(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
 	s.atoll("volume", "create", "disk1", "64M")
-	r := command(t, append(s.env, "ATOLL_SERVER="+s.socket()), "", atollPath, "__complete", "volume", "info", "di")
-	if r.code != 0 || !strings.HasPrefix(r.out, "disk1") {
-		t.Errorf("exit code %d: %s%s", r.code, r.out, r.err)
-	}
+	eventually(t, "disk1 is completed", func() bool { // by design, a slow answer gives no names
+		r := command(t, append(s.env, "ATOLL_SERVER="+s.socket()), "", atollPath, "__complete", "volume", "info", "di")
+		return r.code == 0 && strings.HasPrefix(r.out, "disk1")
+	})
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		if r := command(t, s.env, "", atollPath, "completion", shell); r.code != 0 || len(r.out) < 100 {
 			t.Errorf("completion for %s: %+v", shell, r)

@@ -113,7 +113,7 @@ func (c powerCut) run(t *testing.T) {
 	run(t, "cp", "--sparse=always", image, image+".cut")
 	c.control(t, image, top)
 
-	run(t, "umount", dir)
+	unmount(t, dir)
 	c.mount(t, image+".cut", dir)
 	for _, disk := range disks {
 		if n := missingBlocks(t, disk, writes); n > 0 {
@@ -207,8 +207,15 @@ func (c powerCut) survives(t *testing.T, image, top string) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	run(t, "umount", image+".mnt")
+	unmount(t, image+".mnt")
 	return bytes.HasPrefix(got, buf.Bytes())
+}
+
+// unmount waits until dir is not busy: a process that another test is just starting holds
+// what this one had open.
+func unmount(t *testing.T, dir string) {
+	t.Helper()
+	eventually(t, "umount "+dir, func() bool { return command(t, nil, "", "umount", dir).code == 0 })
 }
 
 // mount mounts an image and returns the directory for the nodes in it.

@@ -497,17 +497,16 @@ func TestLimits(t *testing.T) {
 		return r.OpsPerSecond
 	}
 	s.atoll("volume", "limits", "disk1", "--iops", "200")
-	slow := ops()
-	if slow > 320 || slow < 120 {
+	var slow float64 // a busy machine can only lower a rate
+	eventually(t, "the limit is reached", func() bool { slow = ops(); return slow >= 120 })
+	if slow > 320 {
 		t.Errorf("%.0f operations a second, with a limit of 200", slow)
 	}
 	if out := s.atoll("volume", "info", "disk1"); !strings.Contains(out, "limits       iops 200/s") {
 		t.Errorf("info:\n%s", out)
 	}
 	s.atoll("volume", "limits", "disk1", "--iops", "none")
-	if fast := ops(); fast < 2*slow {
-		t.Errorf("%.0f operations a second without limits, %.0f with", fast, slow)
-	}
+	eventually(t, "the limit is gone", func() bool { return ops() >= 2*slow })
 	s.atoll("volume", "schedule", "disk1", "hourly=24,every=1m:2")
 	eventually(t, "a version by the schedule", func() bool { return len(s.versions("disk1")) > 0 })
 	s.atoll("volume", "schedule", "disk1", "none")

@@ -121,6 +121,10 @@ func (d *drill) run(t *testing.T, serve bool, broken time.Duration, names ...str
 	what := ""
 	for _, name := range names {
 		f, err := d.n.Begin(ctx, name)
+		for end := time.Now().Add(servedLimit); serve && errors.Is(err, errNoTarget) && time.Now().Before(end); {
+			must(t, pause(ctx, 200*time.Millisecond)) // an election is under way
+			f, err = d.n.Begin(ctx, name)
+		}
 		if errors.Is(err, errNoTarget) && !serve { // such as the leader of etcd, while there is none
 			t.Logf("not done: %v", err)
 			must(t, errors.Join(d.World.Heal(), d.StartAll(ctx)))
@@ -256,6 +260,9 @@ func TestChaos(t *testing.T) {
 			return
 		}
 		if s.fault == "flip bits" && !long { // it has all data checked, which takes a minute
+			continue
+		}
+		if s.fault == "hover at the brim" && d.World.onDisk { // the servers have no disks of their own to fill
 			continue
 		}
 		if !t.Run(s.fault, func(t *testing.T) { d.run(t, !s.outage, s.broken, s.fault) }) {

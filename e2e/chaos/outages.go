@@ -95,6 +95,6 @@ func (n *Nemesis) missingDisk(ctx context.Context) (string, undo, error) {
 		if err == nil && len(found) > 0 {
 			err = fmt.Errorf("server %s wrote %v into the empty directory", s.Name, found)
 		}
-		return errors.Join(err, unix.Unmount(s.Disk, 0), n.c.StartAll(ctx))
+		return errors.Join(err, unix.Unmount(s.Disk, unix.MNT_DETACH), n.c.StartAll(ctx))
 	}, nil
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/atollstore/atoll/internal/cli/client"
 )
 
-// completeTime bounds what a shell waits for when it completes a name.
-const completeTime = 300 * time.Millisecond
+// completeTime bounds what a shell waits for when it completes a name. Tests change it.
+var completeTime = 300 * time.Millisecond
 
 // completeArgs completes the arguments of a volume's command by what its usage
 // line says of them: NAME is a volume, FILE a file.

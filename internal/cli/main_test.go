@@ -23,7 +23,10 @@ import (
 	"github.com/atollstore/atoll/internal/cli/client"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	completeTime = time.Minute
+	goleak.VerifyTestMain(m)
+}
 
 // fakeServer is a server's API without a server.
 type fakeServer struct {

@@ -112,7 +112,7 @@ func TestUserCannotFillCatalog(t *testing.T) {
 	if err := add("big", "eve", 1<<20); !errors.Is(err, atoll.ErrTooLarge) {
 		t.Fatalf("create with a description of 1 MiB: %v", err)
 	}
-	const n = 80 // of 60 KiB each: over the share of 4 MiB
+	const n = 100 // of 60 KiB each: over the share of 4 MiB by more than the growth that starts a census
 	for i := range n {
 		if err := add(fmt.Sprint("v", i), "eve", 60<<10); err != nil && !errors.Is(err, atoll.ErrNoSpace) {
 			t.Fatal(err)
@@ -129,7 +129,7 @@ func TestUserCannotFillCatalog(t *testing.T) {
 	if err := add("other", "bob", 0); err != nil {
 		t.Fatal(err)
 	}
-	for i := range n / 4 {
+	for i := range n / 2 {
 		if _, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: fmt.Sprint("v", i), Now: true}); err != nil {
 			t.Fatal(err)
 		}

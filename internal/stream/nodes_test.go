@@ -86,7 +86,9 @@ func TestReadStuck(t *testing.T) {
 	})
 }
 
-func TestPick(t *testing.T) {
+func TestPick(t *testing.T) { synctest.Test(t, testPick) }
+
+func testPick(t *testing.T) {
 	c := newFakeCluster(t, 5)
 	ctx := context.Background()
 	p := catalog.Policy{Replicas: 3}
@@ -120,7 +122,9 @@ func TestPick(t *testing.T) {
 	}
 }
 
-func TestPickFull(t *testing.T) {
+func TestPickFull(t *testing.T) { synctest.Test(t, testPickFull) }
+
+func testPickFull(t *testing.T) {
 	c := newFakeCluster(t, 3)
 	for id := range c.nodes {
 		c.view.Suspect(id, atoll.ErrNoSpace)

@@ -46,7 +46,9 @@ func mustRead(t testing.TB, c *fakeCluster, e *Entry, key uint64, skip ...atoll.
 	}
 }
 
-func TestAppendReadClose(t *testing.T) {
+func TestAppendReadClose(t *testing.T) { synctest.Test(t, testAppendReadClose) }
+
+func testAppendReadClose(t *testing.T) {
 	c := newFakeCluster(t, 3)
 	w := c.writer(nil)
 	for key := uint64(1); key <= 300; key++ { // several segments

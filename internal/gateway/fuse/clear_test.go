@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"strconv"
@@ -30,7 +31,10 @@ func TestClear(t *testing.T) {
 	no(t, err)
 	defer unix.Close(dev)
 	no(t, unix.Mount("silent", dir, kernelType, 0, "fd="+strconv.Itoa(dev)+",rootmode=40000,user_id=0,group_id=0"))
-	waiting := exec.Command("ls", dir)
+	root, err := unix.Open(dir, unix.O_PATH|unix.O_CLOEXEC, 0) // leads to the mount however late ls starts
+	no(t, err)
+	defer unix.Close(root)
+	waiting := exec.Command("ls", fmt.Sprintf("/proc/%d/fd/%d/", os.Getpid(), root))
 	no(t, waiting.Start())
 	if name, served := Found(dir, 100*time.Millisecond); name != "silent" || served {
 		t.Errorf("found %q, served: %t", name, served)

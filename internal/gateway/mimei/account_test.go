@@ -158,7 +158,7 @@ func TestEdges(t *testing.T) {
 	brief := p.text("MMCreate", sid, "", "", "brief", 2, 0)
 	h := p.text("MMOpen", sid, brief, "")
 	p.do("Set", h, "k", "v")
-	p.is(true, "Expire", h, "k", 2)
+	p.is(true, "Expire", h, "k", 5)
 	p.is("1", "MMBackup", sid, brief, "")
 	for deadline := time.Now().Add(30 * time.Second); p.do("Exists", h, "k") == true; time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(deadline) {

@@ -119,6 +119,9 @@ func TestForwardedRepliesComeInParts(t *testing.T) {
 	const gets = 32
 	_, s := startForwarding(t)
 	c, value := dial(t, s.addr), strings.Repeat("x", 1<<20)
+	if err := c.Conn.(*net.TCPConn).SetReadBuffer(1 << 20); err != nil { // or the kernel may grow it to hold all replies
+		t.Fatal(err)
+	}
 	c.want("+OK", "SET", "k", value)
 	s.until("memory is given back", func() bool { return s.share.Used() == 0 })
 	requests := []byte(strings.Repeat(encode("GET", "k")+encode("INCR", "n"), gets) + encode("PING"))

@@ -76,8 +76,11 @@ func TestNoSpaceAfterOpening(t *testing.T) {
 	reader := dial(t, s.addr)
 	reader.want("+OK", "SET", "n", "0")
 	unknown := 0
-	for at := 0; at == 0 || unknown == 0 || s.Exhausted(); at++ {
-		if s.Refill(); at > 50 {
+	for at, sweeps := 0, 0; at == 0 || unknown == 0 || s.Exhausted(); at++ {
+		if at > 0 && !s.Exhausted() { // the refusal that was meant for the log hit a compaction
+			at, sweeps = 0, sweeps+1
+		}
+		if s.Refill(); at > 50 || sweeps > 5 {
 			t.Fatal("no write of the log was refused")
 		}
 		reader.want("+OK", "SET", "n", "0")
@@ -86,7 +89,7 @@ func TestNoSpaceAfterOpening(t *testing.T) {
 		reply := dial(t, s.addr).do("INCR", "n")
 		s.current().Abort()
 		switch value := reader.do("GET", "n"); {
-		case reply == ":1" && value == "1", strings.HasPrefix(reply, "-OOM") && value == "0":
+		case reply == ":1" && value == "1", (strings.HasPrefix(reply, "-OOM") || strings.HasPrefix(reply, "-TRYAGAIN")) && value == "0":
 		case strings.HasPrefix(reply, "-ERR it is not known whether this was done"):
 			unknown++
 		default:

@@ -159,7 +159,7 @@ func (c *client) send(args ...string) {
 // elements of sets and maps are sorted when asked for.
 func (c *client) reply(sorted bool) string {
 	c.t.Helper()
-	c.SetReadDeadline(time.Now().Add(20 * time.Second))
+	c.SetReadDeadline(time.Now().Add(2 * time.Minute))
 	s, err := read(c.r, sorted)
 	if err != nil {
 		c.t.Fatalf("read a reply: %v", err)

@@ -55,6 +55,7 @@ func TestFull(t *testing.T) {
 	u := f.Attach(ClientOptions{})
 	a, err := u.Make(Root, "a", Make{})
 	no(t, err)
+	f.purse.next.Store(time.Now().Add(time.Hour).UnixNano()) // Space does not count what is written
 	data := make([]byte, 1<<20)
 	no(t, u.Write(t.Context(), a.Ino, data, 0, false))
 	if err := u.Write(t.Context(), a.Ino, data, 1<<20, false); err != ErrNoSpace {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -20,7 +21,7 @@ func TestVerifyUnderLoad(t *testing.T) {
 		v := mustOpen(t, s, Options{Mode: mode, FlushDelay: time.Millisecond, CheckpointBytes: 2 << 20, MapBytes: 1})
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
-		var writes [4]int
+		var writes [4]atomic.Int64
 		var begun sync.WaitGroup
 		begun.Add(len(writes))
 		for w := range writes {
@@ -34,7 +35,7 @@ func TestVerifyUnderLoad(t *testing.T) {
 						t.Error(err)
 						return
 					}
-					if writes[w]++; writes[w] == 100 {
+					if writes[w].Add(1) == 100 {
 						begun.Done()
 					}
 				}
@@ -44,13 +45,16 @@ func TestVerifyUnderLoad(t *testing.T) {
 		for range 10 {
 			no(t, v.Verify(t.Context()))
 		}
-		cancel()
-		wg.Wait()
-		for w, n := range writes {
-			if n <= 100 {
-				t.Errorf("writer %d got nothing done meanwhile", w)
+		for w := range writes {
+			for end := time.Now().Add(time.Minute); writes[w].Load() <= 100; no(t, v.Verify(t.Context())) {
+				if time.Now().After(end) {
+					t.Errorf("writer %d got nothing done meanwhile", w)
+					break
+				}
 			}
 		}
+		cancel()
+		wg.Wait()
 		no(t, v.Close(t.Context()))
 	}
 }
