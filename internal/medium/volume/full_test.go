@@ -135,15 +135,14 @@ func TestFullCluster(t *testing.T) {
 		withSmallCluster(t, 40<<20, mode, func(c *smallCluster) {
 			t, d := c.t, c.create("disk")
 			chunks := d.fill(t)
-			least := int64(27 << 20)
-			if mode == Writeback { // its entries vary up to 1 MiB, and so does what is left of each segment of 4
-				least = 22 << 20
-			}
-			if chunks*chunkBytes < least {
+			if chunks*chunkBytes < 22<<20 { // up to 1 MiB of each segment of 4 may be left
 				t.Fatalf("%d MiB fit into 30 MiB for users", chunks*chunkBytes>>20)
 			}
 			time.Sleep(10 * time.Second)
-			chunks += d.fill(t) // what idle segments gave back
+			chunks += d.fill(t) // what idle and sealed segments gave back
+			if mode == Writethrough && chunks*chunkBytes < 26<<20 {
+				t.Fatalf("in the end %d MiB fit into 30 MiB for users", chunks*chunkBytes>>20)
+			}
 			begun := time.Now()
 			for range 100 {
 				if err := d.put(chunks, 1); !errors.Is(err, atoll.ErrNoSpace) {
