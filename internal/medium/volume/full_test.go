@@ -111,6 +111,14 @@ func (d *onDisk) fill(t *testing.T) (n int64) {
 	}
 }
 
+// topUp fills what a full volume's own open segments give back once it is idle. How much that
+// is, up to a few MiB, depends on when its checkpoints ran.
+func (d *onDisk) topUp(t *testing.T) int64 {
+	t.Helper()
+	time.Sleep(10 * time.Second)
+	return d.fill(t)
+}
+
 func (d *onDisk) verify(t *testing.T) {
 	t.Helper()
 	got, want := make([]byte, chunkBytes), make([]byte, chunkBytes)
@@ -138,8 +146,7 @@ func TestFullCluster(t *testing.T) {
 			if chunks*chunkBytes < 22<<20 { // up to 1 MiB of each segment of 4 may be left
 				t.Fatalf("%d MiB fit into 30 MiB for users", chunks*chunkBytes>>20)
 			}
-			time.Sleep(10 * time.Second)
-			chunks += d.fill(t) // what idle and sealed segments gave back
+			chunks += d.topUp(t)
 			if mode == Writethrough && chunks*chunkBytes < 26<<20 {
 				t.Fatalf("in the end %d MiB fit into 30 MiB for users", chunks*chunkBytes>>20)
 			}
@@ -202,11 +209,12 @@ func TestWriterWaitsForOtherVolume(t *testing.T) {
 				no(t, err)
 			}
 		}
-		if n := busy.fill(t) * chunkBytes; n < 14<<20 {
+		if n := busy.fill(t) * chunkBytes; n < 13<<20 { // at most 12 without reclaim
 			t.Fatalf("%d MiB fit beside 12 MiB of live data in 30", n>>20)
 		}
+		busy.topUp(t)
 		no(t, idle.DeleteVersion(t.Context(), kept.Number))
-		if n := busy.fill(t) * chunkBytes; n < 4<<20 {
+		if n := busy.fill(t) * chunkBytes; n < 3<<20 {
 			t.Fatalf("%d MiB fit after a version of 6 MiB was deleted", n>>20)
 		}
 		idle.verify(t)
@@ -260,7 +268,7 @@ func TestHoverAtLimit(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 			clear(c.open[0].stamps)
-			if n := c.open[0].fill(t) * chunkBytes; n < 20<<20 {
+			if n := (c.open[0].fill(t) + c.open[0].topUp(t)) * chunkBytes; n < 20<<20 {
 				t.Errorf("%d MiB fit into 24 after everything was discarded", n>>20)
 			}
 		})
