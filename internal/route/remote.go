@@ -4,8 +4,10 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
+	"slices"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
@@ -41,6 +43,19 @@ func (r *Remote) Dial(ctx context.Context, alpn string) (net.Conn, error) {
 		return nil, fmt.Errorf("greet %s: %v: %w", r.Process.Wire, err, atoll.ErrUnreachable)
 	}
 	return conn, nil
+}
+
+// Servers returns all other servers, and a channel that closes when they may have changed.
+// The Remotes can only dial.
+func (rt *Router) Servers() ([]*Remote, <-chan struct{}) {
+	changed, self := rt.cat.Changed(), rt.session().Process().Wire
+	at := map[string]*Remote{} // a server that has restarted may have two records for a moment
+	for _, p := range rt.cat.State().Processes {
+		if old := at[p.Wire]; p.Wire != "" && p.Wire != self && (old == nil || p.Started.After(old.Process.Started)) {
+			at[p.Wire] = &Remote{Process: p, router: rt}
+		}
+	}
+	return slices.Collect(maps.Values(at)), changed
 }
 
 // Dialer returns Dial for one ALPN name.

@@ -174,3 +174,32 @@ func TestDatabaseIsDeletedAfterItsClientLeft(t *testing.T) {
 	}
 	dialRedis(t, s).want("$-1", "GET greeting")
 }
+
+// Messages and keyspace events reach subscribers at another server than the publisher's.
+func TestRedisMessagesCrossServers(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig(t, testDir(t))
+	cfg.Redis = "127.0.0.1:0"
+	first := start(t, cfg, Options{})
+	cfg = testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0))
+	cfg.Redis = "127.0.0.1:0"
+	second := start(t, cfg, Options{})
+	defer mustStop(t, second)
+	publisher, subscriber := dialRedis(t, first), dialRedis(t, second)
+	hears := func(last string) {
+		t.Helper()
+		for line := ""; line != last+"\r\n"; {
+			var err error
+			if line, err = subscriber.r.ReadString('\n'); err != nil {
+				t.Fatalf("waiting for %s: %v", last, err)
+			}
+		}
+	}
+	subscriber.want("+OK", "CONFIG SET notify-keyspace-events KA")
+	subscriber.want("*3", "SUBSCRIBE news __keyspace@0__:k")
+	hears(":2")
+	publisher.want(":1", "PUBLISH news hello")
+	hears("hello")
+	publisher.want(":1", "LPUSH k x")
+	hears("lpush")
+}

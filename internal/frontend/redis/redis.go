@@ -57,7 +57,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	if err != nil {
 		return err
 	}
-	o := resp.Options{Open: s.openForRedis, Trusted: catalog.Root, Version: env.Version, MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log}
+	o := resp.Options{Open: s.openForRedis, Peers: s.peers, Trusted: catalog.Root, Version: env.Version, MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log}
 	if l != nil && l.Policy.Login {
 		o.Login = s.redisLogin
 	}
@@ -73,6 +73,16 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 		env.Group.Go(func() { _ = s.gateway.Serve(l) })
 	}
 	return nil
+}
+
+// peers returns the other servers, any of which may publish messages.
+func (s *Frontend) peers() (map[string]*resp.Elsewhere, <-chan struct{}) {
+	servers, changed := s.env.Router.Servers()
+	peers := make(map[string]*resp.Elsewhere, len(servers))
+	for _, r := range servers {
+		peers[fmt.Sprint(r.Process.Wire, r.Process.Started.UnixNano())] = &resp.Elsewhere{Connect: r.Dialer(ALPN)}
+	}
+	return peers, changed
 }
 
 // listenRedis listens for clients of Redis; nil if this server has no door for them.

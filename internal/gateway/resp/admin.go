@@ -402,7 +402,7 @@ func (c *conn) sees(o *conn) bool { return c.admin || o.known && o.user == c.use
 func (c *conn) clients() []*conn {
 	all := make(map[*conn]struct{}, len(c.l.conns))
 	for _, o := range c.l.conns {
-		if !o.closed && c.sees(o) {
+		if !o.closed && !o.link && c.sees(o) {
 			all[o] = struct{}{}
 		}
 	}
@@ -584,6 +584,7 @@ func (c *conn) configure(_ *db.Tx, a [][]byte) {
 			}
 		}
 		c.ok()
+		c.awaitLinks(s.o.Trusted)
 	case (is(sub, "resetstat") || is(sub, "rewrite")) && len(a) == 2:
 		c.ok()
 	case is(sub, "help"):
@@ -610,7 +611,7 @@ func (c *conn) setConfig(name, value string) bool {
 				return -1
 			}, value)
 		}
-		s.events = value
+		s.changeEvents(value)
 	}
 	if _, err := strconv.Atoi(s.config[name]); err == nil && !measure(value) {
 		c.fail("ERR CONFIG SET failed (possibly related to argument '" + name + "') - argument must be a number or a memory value")
@@ -910,7 +911,7 @@ func (c *conn) flushall(tx *db.Tx, a [][]byte) {
 			}
 			var there *Elsewhere
 			if errors.As(err, &there) && !relayed {
-				err = there.flush(ctx, guest{user, name, 2})
+				err = there.flush(ctx, guest{User: user, DB: name, Proto: 2})
 			}
 			if err == nil && o.DB != nil && o.DB != s.empty && o.Writer {
 				_, err = o.DB.Clear(ctx)

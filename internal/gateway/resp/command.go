@@ -111,7 +111,7 @@ func unknown(s *Server, a [][]byte) string {
 
 // call runs a command, in a turn of its database if it needs one.
 func (c *conn) call(cmd *command, a [][]byte) {
-	if cmd.flags&(read|write) == 0 {
+	if cmd.flags&(read|write) == 0 && (c.far == nil || !cmd.forwarded()) {
 		cmd.run(c, nil, a)
 		return
 	}
@@ -127,7 +127,7 @@ func (c *conn) call(cmd *command, a [][]byte) {
 		c.forward(cmd, a)
 		return
 	}
-	if !c.use(cmd.flags, func() { c.call(cmd, a) }, a) {
+	if !c.use(cmd.flags, func() { c.resume(cmd, a) }, a) {
 		return
 	}
 	c.db.used = c.l.now
@@ -135,7 +135,7 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	tx := c.l.tryTurn(d)
 	if tx == nil {
 		cloneAll(a)
-		c.awaitTurn(d, func() { c.call(cmd, a) })
+		c.awaitTurn(d, func() { c.resume(cmd, a) })
 		return
 	}
 	need := cmd.demand(a)
@@ -144,7 +144,7 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	}
 	if !c.admit(d, tx, need, a) {
 		cloneAll(a)
-		c.awaitSpace(d, need, sizeOf(a), func() { c.call(cmd, a) }, c.err)
+		c.awaitSpace(d, need, sizeOf(a), func() { c.resume(cmd, a) }, c.err)
 		return
 	}
 	c.uses(d)
@@ -160,6 +160,15 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	if c.l.at != nil && c.l.blocked[c.l.at] != nil {
 		c.l.serve(c.l.at)
 	}
+}
+
+// resume is call for a command that had to wait. It takes no element for a client that has left.
+func (c *conn) resume(cmd *command, a [][]byte) {
+	if c.half && cmd.pops() {
+		c.leave()
+		return
+	}
+	c.call(cmd, a)
 }
 
 // cloneAll makes arguments outlive the buffer that they were read into.
@@ -242,6 +251,7 @@ func (s *Server) reap(now time.Time) {
 		}
 		s.drop(key, o)
 	}
+	s.reapLinks()
 }
 
 // drop lets go of an opened database. Clients that have it selected open it again.
@@ -311,7 +321,7 @@ func (c *conn) use(need flags, again func(), a [][]byte) bool {
 // goFar begins a session at the server that has the selected database open, or opens it
 // here if none has any more, and runs again or fails in the loop.
 func (c *conn) goFar(create bool, again func()) {
-	s, g := c.l.s, guest{c.user, c.dbName, c.proto}
+	s, g := c.l.s, guest{User: c.user, DB: c.dbName, Proto: c.proto}
 	life, end := context.WithCancel(context.Background())
 	c.endFar = end
 	c.leaveFor(func() func() {

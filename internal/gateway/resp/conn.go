@@ -2,6 +2,7 @@ package resp
 
 import (
 	"context"
+	"errors"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
@@ -65,6 +67,9 @@ type conn struct {
 	far     *far               // the session at the server that has the database open, if that is another
 	endFar  context.CancelFunc // ends it
 	relayed bool               // the client is another server, on behalf of one of its own
+	link    bool               // or of all subscribers of one user (links.go)
+	weights map[topic]int64    // of a link: how many they are
+	retries int                // of forwarded commands, since the last reply
 	failed  bool               // the last command answered with an error
 	last    string             // its last command
 	multi   *multi
@@ -288,12 +293,15 @@ func (c *conn) settled() { c.used, c.usedMore, c.wrote = [2]*db.DB{}, false, fal
 
 // retract takes back the replies from a place on, as what they tell of may not last, and
 // ends the connection. Clients repeat a command after TRYAGAIN, and take OOM for a refusal,
-// so neither is said where something may have changed.
+// so neither is said where something may have changed. When the primary is lost nothing is said,
+// as by a Redis that dies.
 func (c *conn) retract(from int, err error) {
 	c.out = c.out[:from]
-	if c.wrote {
+	switch {
+	case errors.Is(err, atoll.ErrFenced):
+	case c.wrote:
 		c.fail("ERR it is not known whether this was done: " + err.Error())
-	} else {
+	default:
 		c.fail("TRYAGAIN the database is not available: " + err.Error())
 	}
 	c.leaving, c.owes = true, nil

@@ -17,6 +17,9 @@
 // goroutine becomes the loop, and the connections of the round are away until it
 // is done.
 //
+// Messages cross servers on links (links.go, relay.go): a server subscribes at each of the
+// others to what its own clients have subscribed to.
+//
 // TLS is spoken by two goroutines for each connection, which pass the plain bytes
 // to the loop through a pair of sockets.
 //

@@ -47,6 +47,8 @@ const (
 	// keptRequestBytes is the largest buffer that a session keeps between requests, without a
 	// claim. One read of pipelined commands fits.
 	keptRequestBytes = 2 * readSize
+	// farRetries is how often in a row reads and waiting commands are sent again.
+	farRetries = 5
 	// movedOn is how a command for another server is answered when the database is not
 	// there any more. Neither it nor what came after it was done, and the session ends.
 	movedOn = "MOVEDON the database is not here any more"
@@ -57,6 +59,7 @@ type guest struct {
 	User  string `json:"user"`
 	DB    string `json:"db"`
 	Proto int    `json:"proto"`
+	Link  bool   `json:"link,omitempty"` // for the subscribers of the user (links.go)
 }
 
 // far is a client's session at the server that has its database open. What gathers is of
@@ -73,6 +76,8 @@ type far struct {
 	answered int    // commands whose replies were passed on while those of others are still to come
 	multi    *multi // the transaction with which request begins, up to EXEC; nil if with none
 	watched  bool   // keys were watched for it there
+	mixed    bool   // it has commands that run here (farexec.go), and none follows it in request
+	unsafe   int    // the commands up to here include the last that must not run twice
 	mute     bool
 	blocking bool // it may wait for other clients
 	watching bool // keys are watched there
@@ -141,25 +146,46 @@ func (c *conn) leaveFar() {
 	c.far = nil
 }
 
+// forwarded reports whether a command goes to the primary while the client has a session there.
+// Messages do so too, or they could overtake those of the client's scripts and transactions.
+func (cmd *command) forwarded() bool {
+	return cmd.flags&(read|write) != 0 || cmd.name == "publish" || cmd.name == "spublish"
+}
+
+// pops reports whether a command may wait for an element and take it.
+func (cmd *command) pops() bool { return cmd.flags&(write|blocking) == write|blocking }
+
 // passes reports whether a command may join those that gather for the other server.
 func (c *conn) passes(a [][]byte) bool {
 	cmd := c.l.s.find(a[0])
-	return cmd != nil && cmd.flags&(read|write) != 0 && (cmd.arity == len(a) || cmd.arity < 0 && len(a) >= -cmd.arity) &&
-		c.multi == nil && c.subs.count() == 0 && c.mute == muting{}
+	return cmd != nil && cmd.forwarded() && !c.far.mixed && (cmd.arity == len(a) || cmd.arity < 0 && len(a) >= -cmd.arity) &&
+		c.multi == nil && c.subs.count() == 0 && c.mute == muting{} && !(c.half && cmd.pops())
 }
 
 // forward has the other server run a command, when sendFar is called.
 func (c *conn) forward(cmd *command, a [][]byte) {
 	f := c.far
-	if strings.HasPrefix(cmd.name, "evalsha") {
-		if s := c.l.s.scripts.bySum[string(bytes.ToLower(a[1]))]; s != nil { // the other server may not know it
-			a = append([][]byte{[]byte(strings.Replace(cmd.name, "sha", "", 1)), []byte(s.text)}, a[2:]...)
-		}
+	if c.half && cmd.pops() { // nobody may be there to take the element
+		c.leave()
+		return
 	}
-	f.add(a)
+	f.add(c.withScript(cmd, a))
+	if cmd.flags&(read|write) != read && cmd.flags&blocking == 0 {
+		f.unsafe = len(f.starts)
+	}
 	f.blocking = f.blocking || cmd.flags&blocking != 0
 	f.watching = f.watching || cmd.name == "watch"
 	f.mute = c.mute.off || c.mute.skip
+}
+
+// withScript turns EVALSHA into EVAL, as the other server may not know the script.
+func (c *conn) withScript(cmd *command, a [][]byte) [][]byte {
+	if strings.HasPrefix(cmd.name, "evalsha") {
+		if s := c.l.s.scripts.bySum[string(bytes.ToLower(a[1]))]; s != nil {
+			return append([][]byte{[]byte(strings.Replace(cmd.name, "sha", "", 1)), []byte(s.text)}, a[2:]...)
+		}
+	}
+	return a
 }
 
 func (f *far) add(a [][]byte) {
@@ -174,31 +200,6 @@ func appendRequest(p []byte, a ...[]byte) []byte {
 		p = append(append(p, arg...), "\r\n"...)
 	}
 	return p
-}
-
-// execFar has the other server run a transaction.
-func (c *conn) execFar() {
-	m, f := c.multi, c.far
-	c.multi = nil
-	for _, q := range m.list {
-		if q.cmd.flags&(read|write) == 0 {
-			c.forget()
-			c.fail("EXECABORT the database is open at another server, where a transaction can not have '" + q.cmd.name + "'")
-			return
-		}
-	}
-	if len(c.watched) > 0 { // in a database that is not there
-		c.forget()
-		c.nullArray()
-		return
-	}
-	f.add([][]byte{[]byte("MULTI")})
-	for _, q := range m.list {
-		f.add(q.a)
-	}
-	f.skip, f.multi, f.watched = len(f.starts), m, f.watching
-	f.add([][]byte{[]byte("EXEC")})
-	f.watching = false
 }
 
 // sendFar sends the commands that have gathered for the other server, and lets the client
@@ -221,12 +222,20 @@ func (c *conn) sendFar() {
 		out, done, more, err := f.ask()
 		return func() {
 			f.answered = 0
-			if !f.mute {
+			if f.mixed && done == len(f.starts) {
+				c.finishMixed(f.multi, out)
+			} else if !f.mute {
 				c.out = append(c.out, out...)
 			}
+			if done > 0 {
+				c.retries = 0
+			}
 			switch {
-			case err != nil:
-				c.err(fmt.Errorf("it is not known whether this was done: %w", err))
+			case err != nil && done >= f.unsafe && c.retries < farRetries:
+				c.retries++
+				c.takeBack(f, done)
+			case err != nil: // as with a Redis that dies: clients reconnect, but many exit on an error
+				c.l.s.log.Debug("client disconnected: the outcome of its command is unknown", "peer", c.peer, "err", err)
 				c.leave()
 			case more:
 				f.answered = done
@@ -234,6 +243,7 @@ func (c *conn) sendFar() {
 				c.takeBack(f, done)
 			default:
 				f.request, f.starts, f.skip, f.blocking, f.multi = f.request[:0], f.starts[:0], 0, false, nil
+				f.mixed, f.unsafe = false, 0
 				if cap(f.request) > keptRequestBytes {
 					f.request, f.starts = nil, nil
 				}

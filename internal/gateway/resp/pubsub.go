@@ -65,6 +65,9 @@ func (c *conn) subscribe(_ *db.Tx, a [][]byte) {
 		if *mine == nil {
 			*mine = make(map[string]struct{})
 		}
+		if _, had := (*mine)[string(ch)]; !had {
+			c.countSubscription(topic{name, string(ch)}, 1)
+		}
 		(*mine)[string(ch)] = struct{}{}
 		key := prefix + string(ch)
 		if all[key] == nil {
@@ -73,6 +76,7 @@ func (c *conn) subscribe(_ *db.Tx, a [][]byte) {
 		all[key][c] = struct{}{}
 		c.subscribed(name, ch, prefix != "")
 	}
+	c.awaitLinks(c.user)
 }
 
 func (c *conn) subscribed(event string, channel []byte, shard bool) {
@@ -103,10 +107,14 @@ func (c *conn) unsubscribeSome(_ *db.Tx, a [][]byte) {
 		}
 	}
 	for _, ch := range list {
+		if _, had := (*mine)[string(ch)]; had {
+			c.countSubscription(topic{strings.Replace(name, "un", "", 1), string(ch)}, -1)
+		}
 		delete(*mine, string(ch))
 		drop(all, prefix+string(ch), c)
 		c.subscribed(name, ch, prefix != "")
 	}
+	c.awaitLinks(c.user)
 }
 
 func drop(all map[string]map[*conn]struct{}, key string, c *conn) {
@@ -121,12 +129,15 @@ func (c *conn) unsubscribe() {
 	h := c.l.s.hub(c.user)
 	for ch := range c.subs.channels {
 		drop(h.channels, ch, c)
+		c.countSubscription(topic{"subscribe", ch}, -1)
 	}
 	for ch := range c.subs.shards {
 		drop(h.channels, shardChannel+ch, c)
+		c.countSubscription(topic{"ssubscribe", ch}, -1)
 	}
 	for ch := range c.subs.patterns {
 		drop(h.patterns, ch, c)
+		c.countSubscription(topic{"psubscribe", ch}, -1)
 	}
 	c.subs = subscriptions{}
 }
@@ -137,44 +148,70 @@ func (c *conn) publish(_ *db.Tx, a [][]byte) {
 		defer func() { c.l.sources = [2]*db.DB{} }()
 	}
 	if is(a[0], "spublish") {
-		c.int(c.l.s.hub(c.user).send(shardChannel, "smessage", string(a[1]), a[2]))
+		c.int(c.l.s.hub(c.user).send(message{topic{"ssubscribe", string(a[1])}, string(a[1]), a[2]}))
 		return
 	}
 	c.int(c.l.s.hub(c.user).tell(string(a[1]), a[2]))
 }
 
 // tell sends a message to all who hear a channel and returns how many there are.
-func (h *hub) tell(channel string, message []byte) int64 {
-	n := h.send("", "message", channel, message)
-	for pattern, clients := range h.patterns {
-		if !glob([]byte(pattern), []byte(channel)) {
-			continue
-		}
-		for _, c := range byAge(clients) {
-			if c.hear() {
-				c.push(4)
-				c.text("pmessage")
-				c.text(pattern)
-				c.text(channel)
-				c.bulk(message)
-			}
-			n++
+func (h *hub) tell(channel string, payload []byte) int64 {
+	n := h.send(message{topic{"subscribe", channel}, channel, payload})
+	for pattern := range h.patterns {
+		if glob([]byte(pattern), []byte(channel)) {
+			n += h.send(message{topic{"psubscribe", pattern}, channel, payload})
 		}
 	}
 	return n
 }
 
-func (h *hub) send(prefix, event, channel string, message []byte) (n int64) {
-	for _, c := range byAge(h.channels[prefix+channel]) {
-		if c.hear() {
-			c.push(3)
-			c.text(event)
-			c.text(channel)
-			c.bulk(message)
-		}
-		n++
+// subscribers returns the clients and links that have subscribed to a topic.
+func (h *hub) subscribers(t topic) map[*conn]struct{} {
+	switch t.command {
+	case "psubscribe":
+		return h.patterns[t.name]
+	case "ssubscribe":
+		return h.channels[shardChannel+t.name]
+	}
+	return h.channels[t.name]
+}
+
+// count returns how many clients of all servers have subscribed to a topic.
+func (h *hub) count(t topic) (n int64) {
+	for c := range h.subscribers(t) {
+		n += c.weight(t)
 	}
 	return n
+}
+
+// send sends a message to the subscribers of its topic and returns how many there are.
+func (h *hub) send(m message) (n int64) {
+	for _, c := range byAge(h.subscribers(m.topic)) {
+		n += c.weight(m.topic)
+		c.send(m)
+	}
+	return n
+}
+
+// send gives a message to a subscriber.
+func (c *conn) send(m message) {
+	if !c.hear() {
+		return
+	}
+	switch m.topic.command {
+	case "psubscribe":
+		c.push(4)
+		c.text("pmessage")
+		c.text(m.topic.name)
+	case "ssubscribe":
+		c.push(3)
+		c.text("smessage")
+	default:
+		c.push(3)
+		c.text("message")
+	}
+	c.text(m.channel)
+	c.bulk(m.payload)
 }
 
 func byAge(clients map[*conn]struct{}) []*conn {
@@ -212,6 +249,7 @@ func (c *conn) pubsub(_ *db.Tx, a [][]byte) {
 	h := c.l.s.hub(c.user)
 	shard := len(a[1]) > 5 && is(a[1][:5], "shard")
 	switch sub := a[1]; {
+	case c.answerLink(a):
 	case (is(sub, "channels") || is(sub, "shardchannels")) && len(a) <= 3:
 		var list [][]byte
 		for ch := range h.channels {
@@ -229,11 +267,11 @@ func (c *conn) pubsub(_ *db.Tx, a [][]byte) {
 		c.array(2 * (len(a) - 2))
 		for _, ch := range a[2:] {
 			c.bulk(ch)
-			key := string(ch)
+			t := topic{"subscribe", string(ch)}
 			if shard {
-				key = shardChannel + key
+				t.command = "ssubscribe"
 			}
-			c.int(int64(len(h.channels[key])))
+			c.int(h.count(t))
 		}
 	case is(sub, "numpat") && len(a) == 2:
 		c.int(int64(len(h.patterns)))

@@ -44,6 +44,9 @@ type Options struct {
 	Login func(ctx context.Context, user, password string) (User, error)
 	// Trusted is the administrator that clients are when Login is nil; "default" if empty.
 	Trusted string
+	// Peers returns the other servers, by names that change when they restart, and a channel that
+	// closes when they may have changed. Nil keeps messages at this server.
+	Peers func() (map[string]*Elsewhere, <-chan struct{})
 	// Version is that of Atoll.
 	Version string
 	// MaxClients limits connections; 0 is 10000.
@@ -62,6 +65,8 @@ type Server struct {
 	empty    *db.DB // stands for databases that nobody has written to
 	rng      *rand.Rand
 	started  time.Time
+	life     context.Context // ends with Close
+	endLife  context.CancelFunc
 
 	nextID atomic.Int64
 	count  atomic.Int64 // clients
@@ -78,6 +83,9 @@ type Server struct {
 	done    int64 // commands
 	stats   map[string]int64
 	scripts scripts
+
+	links       map[string]*linkSet // by user
+	eventsStamp int64               // see eventsSetting
 
 	mu struct {
 		sync.Mutex
@@ -100,6 +108,8 @@ func New(o Options) (*Server, error) {
 	if s.o.Trusted == "" {
 		s.o.Trusted = "default"
 	}
+	s.life, s.endLife = context.WithCancel(context.Background())
+	s.links = make(map[string]*linkSet)
 	s.cursors = newCursors()
 	s.scripts = scripts{s: s, bySum: make(map[string]*script)}
 	s.mu.listeners = make(map[net.Listener]struct{})
@@ -176,6 +186,7 @@ func (s *Server) Close() error {
 		ln.Close()
 	}
 	s.mu.Unlock()
+	s.endLife()
 	s.l.post(func() { s.l.stop = true })
 	s.l.wg.Wait()
 	s.wg.Wait()
@@ -198,6 +209,7 @@ func (s *Server) add(nc net.Conn, peer net.Conn, g *guest) error {
 	if g != nil {
 		c.mem.share = s.o.Memory.Share(budget.RedisForwarded)
 		c.user, c.dbName, c.proto, c.known, c.admin, c.relayed = g.User, g.DB, g.Proto, true, false, true
+		c.link = g.Link
 	}
 	c.mem.claim = c.mem.share.Claim()
 	s.total.Add(1)

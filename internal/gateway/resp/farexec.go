@@ -1,0 +1,71 @@
+package resp
+
+import (
+	"bufio"
+	"bytes"
+	"slices"
+)
+
+// A transaction on a database with a remote primary runs there. Its commands that concern the
+// client's connection or this server run here afterwards, and their replies are put in place.
+
+// runsAtPrimary reports whether the primary has to run a command of a transaction.
+func (q queued) runsAtPrimary() bool {
+	return q.cmd.forwarded() || q.cmd.name == "select" || q.cmd.name == "flushall"
+}
+
+// runsAtGateway reports whether the client's own server has to.
+func (q queued) runsAtGateway() bool { return !q.runsAtPrimary() || q.cmd.name == "select" }
+
+// execFar has the other server run a transaction.
+func (c *conn) execFar() {
+	m, f := c.multi, c.far
+	_, refusal := c.plan()
+	c.multi = nil
+	if refusal != "" {
+		c.forget()
+		c.fail(refusal)
+		return
+	}
+	if len(c.watched) > 0 { // in a database that is not there
+		c.forget()
+		c.nullArray()
+		return
+	}
+	f.add([][]byte{[]byte("MULTI")})
+	for _, q := range m.list {
+		if q.runsAtPrimary() {
+			f.add(c.withScript(q.cmd, q.a))
+		}
+	}
+	f.skip, f.multi, f.watched = len(f.starts), m, f.watching
+	f.add([][]byte{[]byte("EXEC")})
+	f.watching, f.unsafe, f.mixed = false, len(f.starts), slices.ContainsFunc(m.list, queued.runsAtGateway)
+}
+
+// finishMixed answers the EXEC of a transaction with commands for this server, given the
+// primary's reply.
+func (c *conn) finishMixed(m *multi, reply []byte) {
+	head, rest, _ := bytes.Cut(reply, []byte("\r\n"))
+	if head[0] != '*' || string(head) == "*-1" { // it did not run
+		c.out = append(c.out, reply...)
+		return
+	}
+	name, r := c.dbName, bufio.NewReader(bytes.NewReader(rest))
+	c.multi, m.running = m, true
+	defer c.endMulti()
+	c.array(len(m.list))
+	for _, q := range m.list {
+		from := len(c.out)
+		if q.runsAtPrimary() {
+			c.out, _ = appendReply(c.out, r) // which has read it once before
+		}
+		if q.runsAtGateway() {
+			c.out, c.last = c.out[:from], q.cmd.name
+			q.cmd.run(c, nil, q.a)
+		}
+	}
+	if c.dbName != name {
+		c.leaveFar()
+	}
+}

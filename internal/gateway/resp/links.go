@@ -1,0 +1,336 @@
+package resp
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// A link is a connection on which this server subscribes, at another one, to all that the clients
+// of one user have subscribed to here. The other server treats it as any subscriber, so its
+// messages are in order and tell only of durable changes. relay.go has the loop's side.
+
+const (
+	// linkPatience is how long a subscription waits for another server to confirm it. A server
+	// that stalls loses its lease, and with it the link, sooner.
+	linkPatience = 5 * time.Second
+	// linkPauseMax is the longest pause between tries to connect.
+	linkPauseMax = time.Second
+)
+
+// topic is what a client can subscribe to.
+type topic struct {
+	command string // that subscribes: subscribe, psubscribe or ssubscribe
+	name    string
+}
+
+// message is what another server has published.
+type message struct {
+	topic   topic
+	channel string
+	payload []byte
+}
+
+// linkSet is the links of one user to all other servers.
+type linkSet struct {
+	s    *Server
+	user string
+	life context.Context
+	stop context.CancelFunc
+
+	mu       sync.Mutex
+	counts   map[topic]int // of subscribers at this server
+	events   eventsSetting
+	version  uint64           // counts the changes of both
+	links    map[string]*link // by server
+	progress chan struct{}    // closed and replaced when await may have to wait no longer
+	peers    <-chan struct{}  // closed when links may no longer match the servers
+}
+
+// link is the state of one link. Its set's mutex guards it.
+type link struct {
+	stop      context.CancelFunc
+	wake      chan struct{}
+	changed   map[topic]bool // not sent yet; nil without a connection
+	confirmed uint64         // the version that the other server has
+	down      bool           // the last try to connect has failed
+	used      bool           // the other server has answered on some connection
+}
+
+// newLinkSet links a user to the other servers, until the set is stopped or the server closed.
+func (s *Server) newLinkSet(user string) *linkSet {
+	ctx, stop := context.WithCancel(s.life)
+	set := &linkSet{s: s, user: user, life: ctx, stop: stop, counts: map[topic]int{}, version: 1, links: map[string]*link{}, progress: make(chan struct{})}
+	changed := set.match()
+	s.l.wg.Go(func() {
+		for {
+			select {
+			case <-changed:
+				changed = set.match()
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	return set
+}
+
+// match gives each other server a link, and returns a channel that closes when they may have changed.
+func (set *linkSet) match() <-chan struct{} {
+	peers, changed := set.s.o.Peers()
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	for id, l := range set.links {
+		if peers[id] == nil {
+			l.stop()
+			delete(set.links, id)
+		}
+	}
+	for id, peer := range peers {
+		if set.links[id] == nil {
+			ctx, stop := context.WithCancel(set.life)
+			l := &link{stop: stop, wake: make(chan struct{}, 1)}
+			set.links[id] = l
+			set.s.l.wg.Go(func() { set.keep(ctx, l, peer) })
+		}
+	}
+	set.peers = changed
+	set.notify()
+	return changed
+}
+
+// notify wakes those in await. The caller holds the mutex.
+func (set *linkSet) notify() {
+	close(set.progress)
+	set.progress = make(chan struct{})
+}
+
+// count changes the number of a topic's subscribers.
+func (set *linkSet) count(t topic, delta int) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if set.counts[t] += delta; set.counts[t] == 0 {
+		delete(set.counts, t)
+	}
+	for _, l := range set.links {
+		if l.changed != nil {
+			l.changed[t] = true
+		}
+	}
+	set.send()
+}
+
+// setEvents passes a setting of keyspace events on.
+func (set *linkSet) setEvents(e eventsSetting) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	set.events = e
+	set.send()
+}
+
+// send has the links send what has changed. The caller holds the mutex.
+func (set *linkSet) send() {
+	set.version++
+	for _, l := range set.links {
+		select {
+		case l.wake <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// idle reports whether the set has nothing to tell.
+func (set *linkSet) idle() bool {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return len(set.counts) == 0 && set.events.stamp == 0
+}
+
+// pending returns the present version, and whether a server has yet to confirm it.
+func (set *linkSet) pending() (version uint64, pending bool) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	return set.version, set.lacks(set.version)
+}
+
+// lacks reports whether a server that can be reached may lack a version. The caller holds the mutex.
+func (set *linkSet) lacks(version uint64) bool {
+	select {
+	case <-set.peers:
+		return true
+	default:
+	}
+	for _, l := range set.links {
+		if !l.down && l.confirmed < version {
+			return true
+		}
+	}
+	return false
+}
+
+// await waits until all servers that can be reached have a version, for linkPatience at most.
+func (set *linkSet) await(version uint64) {
+	ctx, cancel := context.WithTimeout(set.life, linkPatience)
+	defer cancel()
+	for {
+		set.mu.Lock()
+		lacks, progress := set.lacks(version), set.progress
+		set.mu.Unlock()
+		if !lacks {
+			return
+		}
+		select {
+		case <-progress:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// keep connects a link again and again until ctx ends.
+func (set *linkSet) keep(ctx context.Context, l *link, peer *Elsewhere) {
+	for pause := farPause; ; pause = min(2*pause, linkPauseMax) {
+		f, err := peer.begin(ctx, guest{User: set.user, DB: "db0", Proto: 3, Link: true})
+		if err == nil {
+			err = set.serve(ctx, l, f)
+		}
+		set.mu.Lock()
+		if l.confirmed > 0 {
+			pause = farPause
+		}
+		l.changed, l.confirmed, l.down = nil, 0, true
+		set.notify()
+		set.mu.Unlock()
+		select {
+		case <-time.After(pause):
+			set.s.log.Debug("no link for messages from another server; retrying", "user", set.user, "err", err)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// serve runs a link on one connection, until that fails.
+func (set *linkSet) serve(ctx context.Context, l *link, f *far) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer cancel()
+	context.AfterFunc(ctx, func() { _ = f.nc.Close() })
+	set.mu.Lock()
+	l.down, l.changed = false, make(map[topic]bool, len(set.counts))
+	for t := range set.counts {
+		l.changed[t] = true
+	}
+	set.mu.Unlock()
+	writer.Go(func() {
+		defer cancel()
+		for {
+			if _, err := f.nc.Write(set.changes(l)); err != nil {
+				return // the reader reports it
+			}
+			select {
+			case <-l.wake:
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	return set.receive(ctx, l, f.r)
+}
+
+// changes returns the requests that bring the other server up to date. It confirms them by
+// answering the last. A server of an older release refuses those of PUBSUB: it sends the messages,
+// but counts a link as one subscriber.
+func (set *linkSet) changes(l *link) (p []byte) {
+	add := func(a ...string) {
+		args := make([][]byte, len(a))
+		for i := range a {
+			args[i] = []byte(a[i])
+		}
+		p = appendRequest(p, args...)
+	}
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	for t := range l.changed {
+		if n := set.counts[t]; n > 0 {
+			add(t.command, t.name)
+			add("pubsub", linkSubscribers, t.command, t.name, strconv.Itoa(n))
+		} else {
+			add(t.command[:len(t.command)-len("subscribe")]+"unsubscribe", t.name)
+		}
+	}
+	l.changed = map[topic]bool{}
+	if e := set.events; e.stamp != 0 {
+		add("pubsub", linkEvents, strconv.FormatInt(e.stamp, 10), e.classes)
+	}
+	add("echo", strconv.FormatUint(set.version, 10))
+	return p
+}
+
+// receive takes what the other server sends. It reads on only when the loop has delivered that.
+func (set *linkSet) receive(ctx context.Context, l *link, r *bufio.Reader) error {
+	for first := true; ; {
+		var list []message
+		var confirmed uint64
+		for size := 0; size == 0 || r.Buffered() > 0 && size < readSize; {
+			reply, err := appendReply(nil, r)
+			if err != nil {
+				return fmt.Errorf("%v: %w", err, atoll.ErrUnreachable)
+			}
+			size += len(reply)
+			switch a := bulkStrings(reply); {
+			case reply[0] == '$' && len(a) == 1:
+				confirmed, _ = strconv.ParseUint(string(a[0]), 10, 64)
+			case len(a) == 3 && string(a[0]) == "message":
+				list = append(list, message{topic{"subscribe", string(a[1])}, string(a[1]), a[2]})
+			case len(a) == 3 && string(a[0]) == "smessage":
+				list = append(list, message{topic{"ssubscribe", string(a[1])}, string(a[1]), a[2]})
+			case len(a) == 4 && string(a[0]) == "pmessage":
+				list = append(list, message{topic{"psubscribe", string(a[1])}, string(a[2]), a[3]})
+			}
+		}
+		gap := first && confirmed > 0 && l.used
+		if len(list) > 0 || gap {
+			done := make(chan struct{})
+			if !set.s.l.post(func() { set.s.deliver(set.user, list, gap); close(done) }) {
+				return io.EOF
+			}
+			select {
+			case <-done:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+		if confirmed > 0 {
+			set.mu.Lock()
+			first, l.used, l.confirmed = false, true, confirmed
+			set.notify()
+			set.mu.Unlock()
+		}
+	}
+}
+
+// bulkStrings returns the strings at the beginning of a reply that appendReply has read: a
+// string, or a push of some.
+func bulkStrings(reply []byte) (list [][]byte) {
+	if reply[0] == '>' {
+		_, reply, _ = bytes.Cut(reply, []byte("\r\n"))
+	}
+	for len(reply) > 0 && reply[0] == '$' {
+		head, rest, _ := bytes.Cut(reply[1:], []byte("\r\n"))
+		n, err := strconv.Atoi(string(head))
+		if err != nil || n < 0 || n > len(rest)-2 {
+			break
+		}
+		list, reply = append(list, rest[:n]), rest[n+2:]
+	}
+	return list
+}
