@@ -3,6 +3,7 @@ package resp_test
 import (
 	"bufio"
 	"context"
+	"crypto/sha1"
 	"crypto/tls"
 	"fmt"
 	"io"
@@ -280,6 +281,17 @@ func TestTransactionsAtAnyServer(t *testing.T) {
 		exec("(nil)", "CLIENT SETNAME not", "SELECT 0", "DEL a")
 		x.want("me", "CLIENT", "GETNAME")
 		x.want("changed", "GET", "a")
+
+		script := fmt.Sprint("return(", server, ")")
+		sum = fmt.Sprintf("%x", sha1.Sum([]byte(script)))
+		exec(fmt.Sprintf("[%s :%d]", sum, server), "SCRIPT LOAD "+script, "EVALSHA "+sum+" 0")
+		x.send("CLIENT", "REPLY", "SKIP")
+		x.send("SET", "b", "1")
+		exec("[:2]", "INCR b")
+
+		x = c.dial(server, "alice") // which has no session at the primary yet
+		exec("[+OK :3]", "SELECT 1", "INCR b")
+		x.want(":2", "DEL", "a", "b")
 	}
 }
 
@@ -297,7 +309,8 @@ func TestPrimaryDies(t *testing.T) {
 	near.want(":1", "RPUSH", "jobs", "one")
 	worker.hears("[jobs one]")
 
-	for _, command := range [][]string{{"INCR", "n"}, {"EVAL", "return redis.call('incr', KEYS[1])", "1", "n"}} {
+	for _, command := range [][]string{{"INCR", "n"}, {"EVAL", "return redis.call('incr', KEYS[1])", "1", "n"},
+		{"XREADGROUP", "GROUP", "block", "me", "STREAMS", "n", ">"}} {
 		c.dyingPrimary("n")
 		writer := c.dial(1, "alice")
 		writer.send(command...)
@@ -330,4 +343,16 @@ func TestLeaverTakesNothing(t *testing.T) {
 	gate <- struct{}{}
 	gone.isClosed()
 	near.want(":1", "LLEN", "jobs")
+}
+
+// A script's text goes to the primary once, however often a transaction calls it.
+func TestRepeatedScriptIsSentOnce(t *testing.T) {
+	x := startCluster(t, 2).dial(1, "alice")
+	sum := x.do("SCRIPT", "LOAD", "return 1 --"+strings.Repeat("x", 1<<20))
+	const calls = 300 // more text than a transaction may have
+	x.want("+OK", "MULTI")
+	for range calls {
+		x.want("+QUEUED", "EVALSHA", sum, "0")
+	}
+	x.want("["+strings.TrimSpace(strings.Repeat(":1 ", calls))+"]", "EXEC")
 }

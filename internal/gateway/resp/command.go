@@ -164,7 +164,7 @@ func (c *conn) call(cmd *command, a [][]byte) {
 
 // resume is call for a command that had to wait. It takes no element for a client that has left.
 func (c *conn) resume(cmd *command, a [][]byte) {
-	if c.half && cmd.pops() {
+	if c.half && cmd.waits(a) {
 		c.leave()
 		return
 	}
@@ -305,7 +305,7 @@ func (c *conn) use(need flags, again func(), a [][]byte) bool {
 		there := errors.As(err, new(*Elsewhere))
 		switch {
 		case there && !c.relayed:
-			c.goFar(create, again)
+			c.goFar(create, again, c.err)
 		case there, c.relayed && errors.Is(err, atoll.ErrClosed): // the other server is to look for it
 			c.fail(movedOn)
 			c.leave()
@@ -320,7 +320,7 @@ func (c *conn) use(need flags, again func(), a [][]byte) bool {
 
 // goFar begins a session at the server that has the selected database open, or opens it
 // here if none has any more, and runs again or fails in the loop.
-func (c *conn) goFar(create bool, again func()) {
+func (c *conn) goFar(create bool, again func(), fail func(error)) {
 	s, g := c.l.s, guest{User: c.user, DB: c.dbName, Proto: c.proto}
 	life, end := context.WithCancel(context.Background())
 	c.endFar = end
@@ -331,7 +331,7 @@ func (c *conn) goFar(create bool, again func()) {
 		}
 		return func() {
 			if err != nil {
-				c.err(err)
+				fail(err)
 				return
 			}
 			if c.far = f; f != nil {

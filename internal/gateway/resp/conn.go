@@ -293,12 +293,12 @@ func (c *conn) settled() { c.used, c.usedMore, c.wrote = [2]*db.DB{}, false, fal
 
 // retract takes back the replies from a place on, as what they tell of may not last, and
 // ends the connection. Clients repeat a command after TRYAGAIN, and take OOM for a refusal,
-// so neither is said where something may have changed. When the primary is lost nothing is said,
+// so neither is said where something may have changed. When the primary is lost or cut off nothing is said,
 // as by a Redis that dies.
 func (c *conn) retract(from int, err error) {
 	c.out = c.out[:from]
 	switch {
-	case errors.Is(err, atoll.ErrFenced):
+	case errors.Is(err, atoll.ErrFenced), errors.Is(err, atoll.ErrUnavailable), errors.Is(err, context.DeadlineExceeded):
 	case c.wrote:
 		c.fail("ERR it is not known whether this was done: " + err.Error())
 	default:

@@ -174,7 +174,7 @@ func (c *conn) openParts(p plan, again func()) bool {
 			if m.opened = append(m.opened, x.name); len(m.opened) > maxOpens {
 				c.refuseMulti(atoll.ErrUnavailable)
 			} else {
-				c.await(x.name, x.writes, again, c.refuseMulti)
+				c.await(x.name, x.writes, again, func(err error) { c.refuseSplit(err, again) })
 			}
 			return false
 		}

@@ -71,13 +71,14 @@ type far struct {
 	writing sync.WaitGroup // for request, which may outlast a call of ask
 
 	request  []byte
-	starts   []int  // where each command begins in request; each leads to a reply
-	skip     int    // of the replies, those at the beginning that nobody wants
-	answered int    // commands whose replies were passed on while those of others are still to come
-	multi    *multi // the transaction with which request begins, up to EXEC; nil if with none
-	watched  bool   // keys were watched for it there
-	mixed    bool   // it has commands that run here (farexec.go), and none follows it in request
-	unsafe   int    // the commands up to here include the last that must not run twice
+	starts   []int     // where each command begins in request; each leads to a reply
+	skip     int       // of the replies, those at the beginning that nobody wants
+	answered int       // commands whose replies were passed on while those of others are still to come
+	multi    *multi    // the transaction with which request begins, up to EXEC; nil if with none
+	watched  bool      // keys were watched for it there
+	mixed    bool      // it has commands that run here (farexec.go), and none follows it in request
+	unsafe   int       // the commands up to here include the last that must not run twice
+	scripts  []*script // whose text is in request
 	mute     bool
 	blocking bool // it may wait for other clients
 	watching bool // keys are watched there
@@ -152,25 +153,37 @@ func (cmd *command) forwarded() bool {
 	return cmd.flags&(read|write) != 0 || cmd.name == "publish" || cmd.name == "spublish"
 }
 
-// pops reports whether a command may wait for an element and take it.
-func (cmd *command) pops() bool { return cmd.flags&(write|blocking) == write|blocking }
+// waits reports whether a request may wait for other clients.
+func (cmd *command) waits(a [][]byte) bool {
+	if !strings.HasPrefix(cmd.name, "xread") {
+		return cmd.flags&blocking != 0
+	}
+	for i := 1; i < len(a) && !is(a[i], "streams"); i++ {
+		if is(a[i], "group") {
+			i += 2
+		} else if is(a[i], "block") {
+			return true
+		}
+	}
+	return false
+}
 
 // passes reports whether a command may join those that gather for the other server.
 func (c *conn) passes(a [][]byte) bool {
 	cmd := c.l.s.find(a[0])
 	return cmd != nil && cmd.forwarded() && !c.far.mixed && (cmd.arity == len(a) || cmd.arity < 0 && len(a) >= -cmd.arity) &&
-		c.multi == nil && c.subs.count() == 0 && c.mute == muting{} && !(c.half && cmd.pops())
+		c.multi == nil && c.subs.count() == 0 && c.mute == muting{} && !(c.half && cmd.waits(a))
 }
 
 // forward has the other server run a command, when sendFar is called.
 func (c *conn) forward(cmd *command, a [][]byte) {
 	f := c.far
-	if c.half && cmd.pops() { // nobody may be there to take the element
+	if c.half && cmd.waits(a) { // nobody may be there to take the element
 		c.leave()
 		return
 	}
 	f.add(c.withScript(cmd, a))
-	if cmd.flags&(read|write) != read && cmd.flags&blocking == 0 {
+	if cmd.flags&(read|write) != read && !cmd.waits(a) {
 		f.unsafe = len(f.starts)
 	}
 	f.blocking = f.blocking || cmd.flags&blocking != 0
@@ -178,10 +191,12 @@ func (c *conn) forward(cmd *command, a [][]byte) {
 	f.mute = c.mute.off || c.mute.skip
 }
 
-// withScript turns EVALSHA into EVAL, as the other server may not know the script.
+// withScript turns EVALSHA into EVAL, as the other server may not know the script. Once in a
+// request is enough, and keeps its size bounded.
 func (c *conn) withScript(cmd *command, a [][]byte) [][]byte {
 	if strings.HasPrefix(cmd.name, "evalsha") {
-		if s := c.l.s.scripts.bySum[string(bytes.ToLower(a[1]))]; s != nil {
+		if s := c.l.s.scripts.bySum[string(bytes.ToLower(a[1]))]; s != nil && !slices.Contains(c.far.scripts, s) {
+			c.far.scripts = append(c.far.scripts, s)
 			return append([][]byte{[]byte(strings.Replace(cmd.name, "sha", "", 1)), []byte(s.text)}, a[2:]...)
 		}
 	}
@@ -222,10 +237,14 @@ func (c *conn) sendFar() {
 		out, done, more, err := f.ask()
 		return func() {
 			f.answered = 0
+			from := len(c.out)
 			if f.mixed && done == len(f.starts) {
 				c.finishMixed(f.multi, out)
-			} else if !f.mute {
+			} else {
 				c.out = append(c.out, out...)
+			}
+			if f.mute {
+				c.out = c.out[:from]
 			}
 			if done > 0 {
 				c.retries = 0
@@ -243,7 +262,7 @@ func (c *conn) sendFar() {
 				c.takeBack(f, done)
 			default:
 				f.request, f.starts, f.skip, f.blocking, f.multi = f.request[:0], f.starts[:0], 0, false, nil
-				f.mixed, f.unsafe = false, 0
+				f.mixed, f.unsafe, f.scripts = false, 0, nil
 				if cap(f.request) > keptRequestBytes {
 					f.request, f.starts = nil, nil
 				}

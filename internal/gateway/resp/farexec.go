@@ -3,6 +3,7 @@ package resp
 import (
 	"bufio"
 	"bytes"
+	"errors"
 	"slices"
 )
 
@@ -11,11 +12,32 @@ import (
 
 // runsAtPrimary reports whether the primary has to run a command of a transaction.
 func (q queued) runsAtPrimary() bool {
-	return q.cmd.forwarded() || q.cmd.name == "select" || q.cmd.name == "flushall"
+	return q.cmd.forwarded() || q.cmd.name == "flushall" || q.runsAtBoth()
 }
 
 // runsAtGateway reports whether the client's own server has to.
-func (q queued) runsAtGateway() bool { return !q.runsAtPrimary() || q.cmd.name == "select" }
+func (q queued) runsAtGateway() bool { return !q.runsAtPrimary() || q.runsAtBoth() }
+
+// runsAtBoth reports whether a command matters to those after it, and after the transaction.
+func (q queued) runsAtBoth() bool {
+	return q.cmd.name == "select" || q.cmd.name == "script" && is(q.a[1], "load")
+}
+
+// refuseSplit ends a transaction if one of its other databases cannot be opened here. If that is
+// because it has a remote primary, it first tries at the primary of the selected database.
+func (c *conn) refuseSplit(err error, again func()) {
+	switch m := c.multi; {
+	case !errors.As(err, new(*Elsewhere)):
+		c.refuseMulti(err)
+	case !c.relayed && !m.rerouted:
+		m.rerouted = true
+		c.leaveFar()
+		c.goFar(false, again, c.refuseMulti)
+	default:
+		c.endMulti()
+		c.fail("EXECABORT a transaction can use only databases that have the same primary as the selected one")
+	}
+}
 
 // execFar has the other server run a transaction.
 func (c *conn) execFar() {
@@ -41,6 +63,7 @@ func (c *conn) execFar() {
 	f.skip, f.multi, f.watched = len(f.starts), m, f.watching
 	f.add([][]byte{[]byte("EXEC")})
 	f.watching, f.unsafe, f.mixed = false, len(f.starts), slices.ContainsFunc(m.list, queued.runsAtGateway)
+	f.mute = c.silent
 }
 
 // finishMixed answers the EXEC of a transaction with commands for this server, given the

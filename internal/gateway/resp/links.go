@@ -50,6 +50,7 @@ type linkSet struct {
 	events   eventsSetting
 	version  uint64           // counts the changes of both
 	links    map[string]*link // by server
+	heard    map[string]bool  // servers that have answered on some connection
 	progress chan struct{}    // closed and replaced when await may have to wait no longer
 	peers    <-chan struct{}  // closed when links may no longer match the servers
 }
@@ -61,13 +62,14 @@ type link struct {
 	changed   map[topic]bool // not sent yet; nil without a connection
 	confirmed uint64         // the version that the other server has
 	down      bool           // the last try to connect has failed
-	used      bool           // the other server has answered on some connection
+	server    string
 }
 
 // newLinkSet links a user to the other servers, until the set is stopped or the server closed.
 func (s *Server) newLinkSet(user string) *linkSet {
 	ctx, stop := context.WithCancel(s.life)
-	set := &linkSet{s: s, user: user, life: ctx, stop: stop, counts: map[topic]int{}, version: 1, links: map[string]*link{}, progress: make(chan struct{})}
+	set := &linkSet{s: s, user: user, life: ctx, stop: stop, counts: map[topic]int{}, version: 1, links: map[string]*link{},
+		heard: map[string]bool{}, progress: make(chan struct{})}
 	changed := set.match()
 	s.l.wg.Go(func() {
 		for {
@@ -96,7 +98,7 @@ func (set *linkSet) match() <-chan struct{} {
 	for id, peer := range peers {
 		if set.links[id] == nil {
 			ctx, stop := context.WithCancel(set.life)
-			l := &link{stop: stop, wake: make(chan struct{}, 1)}
+			l := &link{server: id, stop: stop, wake: make(chan struct{}, 1)}
 			set.links[id] = l
 			set.s.l.wg.Go(func() { set.keep(ctx, l, peer) })
 		}
@@ -297,7 +299,9 @@ func (set *linkSet) receive(ctx context.Context, l *link, r *bufio.Reader) error
 				list = append(list, message{topic{"psubscribe", string(a[1])}, string(a[2]), a[3]})
 			}
 		}
-		gap := first && confirmed > 0 && l.used
+		set.mu.Lock()
+		gap := first && confirmed > 0 && set.heard[l.server]
+		set.mu.Unlock()
 		if len(list) > 0 || gap {
 			done := make(chan struct{})
 			if !set.s.l.post(func() { set.s.deliver(set.user, list, gap); close(done) }) {
@@ -311,7 +315,7 @@ func (set *linkSet) receive(ctx context.Context, l *link, r *bufio.Reader) error
 		}
 		if confirmed > 0 {
 			set.mu.Lock()
-			first, l.used, l.confirmed = false, true, confirmed
+			first, set.heard[l.server], l.confirmed = false, true, confirmed
 			set.notify()
 			set.mu.Unlock()
 		}

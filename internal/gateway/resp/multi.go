@@ -17,13 +17,14 @@ const (
 
 // multi is a transaction that gathers.
 type multi struct {
-	list    []queued
-	bytes   int
-	bad     bool // a command was refused
-	running bool
-	opened  []string // the databases that were opened for it
-	grew    bool     // a command has run that needs space
-	abort   error    // why what has run of it is to be taken back
+	list     []queued
+	bytes    int
+	bad      bool // a command was refused
+	running  bool
+	opened   []string // the databases that were opened for it
+	grew     bool     // a command has run that needs space
+	rerouted bool     // see refuseSplit
+	abort    error    // why what has run of it is to be taken back
 }
 
 type queued struct {

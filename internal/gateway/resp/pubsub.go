@@ -228,7 +228,7 @@ const hearLimit = 32 << 20
 
 // hear prepares a client for a message that it did not ask for now.
 func (c *conn) hear() bool {
-	if len(c.out)-c.sent > hearLimit {
+	if unread := len(c.out) - c.sent; unread > hearLimit && !c.link || unread > outClose {
 		c.l.s.log.Warn("client dropped: it does not read its messages", "peer", c.peer)
 		c.close()
 		return false

@@ -323,6 +323,8 @@ func (s *Server) serveTLS(tc *tls.Conn, relayed bool) {
 		if err := s.add(inner, tc, g); err != nil {
 			return
 		}
+		// A peer that reads nothing must not hold up Close.
+		defer context.AfterFunc(s.life, func() { _ = tc.SetWriteDeadline(time.Now().Add(time.Second)) })()
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			io.Copy(outer, in)
