@@ -31,8 +31,8 @@ type topic struct {
 	name    string
 }
 
-// message is what another server has published.
-type message struct {
+// delivery is a published message on its way to the subscribers of one topic.
+type delivery struct {
 	topic   topic
 	channel string
 	payload []byte
@@ -280,7 +280,7 @@ func (set *linkSet) changes(l *link) (p []byte) {
 // receive takes what the other server sends. It reads on only when the loop has delivered that.
 func (set *linkSet) receive(ctx context.Context, l *link, r *bufio.Reader) error {
 	for first := true; ; {
-		var list []message
+		var list []delivery
 		var confirmed uint64
 		for size := 0; size == 0 || r.Buffered() > 0 && size < readSize; {
 			reply, err := appendReply(nil, r)
@@ -292,11 +292,11 @@ func (set *linkSet) receive(ctx context.Context, l *link, r *bufio.Reader) error
 			case reply[0] == '$' && len(a) == 1:
 				confirmed, _ = strconv.ParseUint(string(a[0]), 10, 64)
 			case len(a) == 3 && string(a[0]) == "message":
-				list = append(list, message{topic{"subscribe", string(a[1])}, string(a[1]), a[2]})
+				list = append(list, delivery{topic{"subscribe", string(a[1])}, string(a[1]), a[2]})
 			case len(a) == 3 && string(a[0]) == "smessage":
-				list = append(list, message{topic{"ssubscribe", string(a[1])}, string(a[1]), a[2]})
+				list = append(list, delivery{topic{"ssubscribe", string(a[1])}, string(a[1]), a[2]})
 			case len(a) == 4 && string(a[0]) == "pmessage":
-				list = append(list, message{topic{"psubscribe", string(a[1])}, string(a[2]), a[3]})
+				list = append(list, delivery{topic{"psubscribe", string(a[1])}, string(a[2]), a[3]})
 			}
 		}
 		set.mu.Lock()

@@ -148,7 +148,7 @@ func (c *conn) publish(_ *db.Tx, a [][]byte) {
 		defer func() { c.l.sources = [2]*db.DB{} }()
 	}
 	if is(a[0], "spublish") {
-		c.int(c.l.s.hub(c.user).send(message{topic{"ssubscribe", string(a[1])}, string(a[1]), a[2]}))
+		c.int(c.l.s.hub(c.user).send(delivery{topic{"ssubscribe", string(a[1])}, string(a[1]), a[2]}))
 		return
 	}
 	c.int(c.l.s.hub(c.user).tell(string(a[1]), a[2]))
@@ -156,10 +156,10 @@ func (c *conn) publish(_ *db.Tx, a [][]byte) {
 
 // tell sends a message to all who hear a channel and returns how many there are.
 func (h *hub) tell(channel string, payload []byte) int64 {
-	n := h.send(message{topic{"subscribe", channel}, channel, payload})
+	n := h.send(delivery{topic{"subscribe", channel}, channel, payload})
 	for pattern := range h.patterns {
 		if glob([]byte(pattern), []byte(channel)) {
-			n += h.send(message{topic{"psubscribe", pattern}, channel, payload})
+			n += h.send(delivery{topic{"psubscribe", pattern}, channel, payload})
 		}
 	}
 	return n
@@ -185,7 +185,7 @@ func (h *hub) count(t topic) (n int64) {
 }
 
 // send sends a message to the subscribers of its topic and returns how many there are.
-func (h *hub) send(m message) (n int64) {
+func (h *hub) send(m delivery) (n int64) {
 	for _, c := range byAge(h.subscribers(m.topic)) {
 		n += c.weight(m.topic)
 		c.send(m)
@@ -194,7 +194,7 @@ func (h *hub) send(m message) (n int64) {
 }
 
 // send gives a message to a subscriber.
-func (c *conn) send(m message) {
+func (c *conn) send(m delivery) {
 	if !c.hear() {
 		return
 	}

@@ -69,7 +69,7 @@ func (c *conn) weight(t topic) int64 { return max(c.weights[t], 1) }
 
 // deliver gives messages from another server to a user's clients. After a gap, in which messages
 // may have been lost, it disconnects them instead: that is how Redis's subscribers learn of one.
-func (s *Server) deliver(user string, list []message, gap bool) {
+func (s *Server) deliver(user string, list []delivery, gap bool) {
 	if gap {
 		s.dropSubscribers(user)
 	}
