@@ -20,6 +20,7 @@ var layers = map[string]int{
 
 	"internal/budget": 2,
 	"internal/kv":     2,
+	"internal/lua":    2,
 	"internal/pki":    2,
 	"internal/qos":    2,
 	"internal/value":  2,

@@ -45,6 +45,9 @@ func New(cfg Config) *Frontend { return &Frontend{cfg: cfg} }
 // Addr returns the TCP address for clients, empty for none.
 func (s *Frontend) Addr() string { return s.redisAddr }
 
+// Drain stops long scripts, which would keep their databases from being handed over.
+func (s *Frontend) Drain() { s.gateway.Drain() }
+
 // Close implements frontend.Frontend.
 func (s *Frontend) Close() error { return s.gateway.Close() }
 

@@ -831,7 +831,7 @@ func (c *conn) numberedTurn(number int) *db.Tx {
 	if c.multi != nil && c.multi.running {
 		return c.turnBeside(o.DB)
 	}
-	if !l.enter(o.DB) {
+	if !l.mayEnter(o.DB) || !l.enter(o.DB) {
 		return nil
 	}
 	c.uses(o.DB)

@@ -111,6 +111,10 @@ func unknown(s *Server, a [][]byte) string {
 
 // call runs a command, in a turn of its database if it needs one.
 func (c *conn) call(cmd *command, a [][]byte) {
+	if isKill(cmd, a) {
+		c.kill(cmd, a)
+		return
+	}
 	if cmd.flags&(read|write) == 0 && (c.far == nil || !cmd.forwarded()) {
 		cmd.run(c, nil, a)
 		return

@@ -52,6 +52,8 @@ type conn struct {
 	half   bool // the client has closed its side
 	closed bool
 	cut    bool // a part of the replies is missing
+	// maxReply, if not 0, is a lower limit of the replies than that of clients.
+	maxReply int
 	// leaving closes the connection when all replies are sent.
 	leaving bool
 	// fetched says that what the requests in the buffer need was read from the disk.

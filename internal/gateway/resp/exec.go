@@ -283,13 +283,37 @@ func (p plan) changed() (changed *part, ok bool) {
 
 // runMulti runs the commands of a transaction that has all it needs.
 func (c *conn) runMulti(p plan, changed *part) {
-	m, from, name := c.multi, len(c.out), c.dbName
-	defer c.endMulti()
+	m := c.multi
 	m.running = true
 	list, last := m.list, m.list[len(m.list):]
 	if n := len(list) - 1; n >= 0 && logsIn(list[n]) { // which ends the turns
 		list, last = list[:n], list[n:]
 	}
+	done := false
+	body := func() { done = c.runUnit(p, changed, list) }
+	then := func() {
+		defer c.endMulti()
+		if !done {
+			return
+		}
+		if c.l.at != nil && c.l.blocked[c.l.at] != nil {
+			c.l.serve(c.l.at)
+		}
+		for _, q := range last {
+			q.cmd.run(c, nil, q.a)
+		}
+	}
+	if slices.ContainsFunc(list, func(q queued) bool { return runsLua(q.cmd) }) {
+		c.runJob(body, then)
+		return
+	}
+	body()
+	then()
+}
+
+// runUnit runs commands of a transaction as one unit. It returns false if they were taken back.
+func (c *conn) runUnit(p plan, changed *part, list []queued) bool {
+	m, from, name := c.multi, len(c.out), c.dbName
 	c.array(len(m.list))
 	run := func() error {
 		for _, q := range list {
@@ -311,19 +335,16 @@ func (c *conn) runMulti(p plan, changed *part) {
 	if err != nil {
 		c.out, c.db, c.dbName = c.out[:from], nil, name
 		delete(c.l.s.scripts.libs, changed.o.DB) // it may have loaded some
+		if j := c.l.jobs.current; j != nil {
+			j.messages = nil
+		}
 		if errors.Is(err, atoll.ErrNoSpace) {
 			c.err(err)
 		} else {
 			c.fail("EXECABORT " + err.Error())
 		}
-		return
 	}
-	if c.l.at != nil && c.l.blocked[c.l.at] != nil {
-		c.l.serve(c.l.at)
-	}
-	for _, q := range last {
-		q.cmd.run(c, nil, q.a)
-	}
+	return err == nil
 }
 
 // runQueued runs one command of a transaction, in the turn of the database that it is for.

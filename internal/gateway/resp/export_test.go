@@ -60,3 +60,12 @@ func (s *Server) RequestBuffers() (n int) {
 
 // Progress acts as if every client had just taken some of its replies.
 func (s *Server) Progress() { s.eachConn(func(c *conn) { c.mem.idle = 0 }) }
+
+// PausedJobs returns how many scripts are under way.
+func (s *Server) PausedJobs() int {
+	n := make(chan int, 1)
+	if !s.l.post(func() { n <- len(s.l.jobs.paused) }) {
+		return 0
+	}
+	return <-n
+}

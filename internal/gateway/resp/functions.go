@@ -7,8 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	lua "github.com/yuin/gopher-lua"
-
+	"github.com/atollstore/atoll/internal/lua"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
@@ -19,7 +18,7 @@ import (
 
 // libraries are those of a database, read into the machine.
 type libraries struct {
-	vm     *lua.LState          // that their functions are of
+	vm     *machine             // that their functions are of
 	list   []*library           // by name
 	byName map[string]*function // in lower case
 }
@@ -27,12 +26,13 @@ type libraries struct {
 type library struct {
 	name, text string
 	functions  []*function
+	callbacks  *lua.Table // has those of the functions, for the machine to count them
 }
 
 type function struct {
 	name, about string
 	flags       []string
-	call        *lua.LFunction
+	call        lua.Value
 }
 
 const functionFlags = " no-writes allow-oom allow-stale no-cluster allow-cross-slot-keys "
@@ -48,27 +48,22 @@ func named(name string) bool {
 
 // libraries returns those of the database that c has selected.
 func (r *scripts) libraries(c *conn, tx *db.Tx) (*libraries, error) {
-	r.serve(c.user)
-	if l := r.libs[c.db.DB]; l != nil && l.vm == r.vm {
+	d, m := c.db.DB, r.machine(c)
+	if l := r.libs[d]; l != nil && l.vm == m {
 		return l, nil
 	}
-	all := &libraries{byName: make(map[string]*function)}
+	all := &libraries{vm: m, byName: make(map[string]*function)}
 	texts := tx.Libraries()
 	for _, name := range slices.Sorted(maps.Keys(texts)) {
-		l, err := r.read(c, tx, texts[name])
+		l, err := m.read(c, tx, texts[name], all.list)
 		if err != nil {
 			return nil, fmt.Errorf("library %s: %w", name, err)
 		}
 		all.add(l)
 	}
-	if all.vm = r.vm; all.vm == nil { // there are none
-		return all, nil
+	if r.machines[machineKey{d, c.user}] == m { // it may have been dropped during a pause
+		r.libs[d] = all
 	}
-	if r.libs == nil {
-		r.libs = make(map[*db.DB]*libraries)
-	}
-	maps.DeleteFunc(r.libs, func(d *db.DB, l *libraries) bool { return d.Err() != nil || l.vm != r.vm })
-	r.libs[c.db.DB] = all
 	return all, nil
 }
 
@@ -79,8 +74,9 @@ func (all *libraries) add(l *library) {
 	}
 }
 
-// read runs the text of a library, which registers its functions.
-func (r *scripts) read(c *conn, tx *db.Tx, text string) (*library, error) {
+// read runs the text of a library, which registers its functions. Others are the libraries that
+// stay in the machine beside it.
+func (m *machine) read(c *conn, tx *db.Tx, text string, others []*library) (*library, error) {
 	line, code, _ := strings.Cut(text, "\n")
 	engine, options, _ := strings.Cut(strings.TrimPrefix(line, "#!"), " ")
 	words, ok := splitArgs([]byte(options))
@@ -109,29 +105,22 @@ func (r *scripts) read(c *conn, tx *db.Tx, text string) (*library, error) {
 	if !named(lib.name) {
 		return nil, fmt.Errorf("Library names can only contain letters, numbers, or underscores(_) and must be at least one character long")
 	}
-	proto, err := compile("\n"+code, "user_function")
+	chunk, err := lua.CompileLenient("\n"+code, "@user_function", scriptMemory)
 	if err != nil {
-		return nil, fmt.Errorf("Error compiling function: %s", strings.TrimSpace(err.Error()))
+		return nil, fmt.Errorf("Error compiling function: %w", err)
 	}
-	r.loading = lib
-	defer func() { r.loading = nil }()
-	var names *lua.LTable
-	_, _, failed, err := r.protected(c, tx, func(l *lua.LState) int {
-		f := l.NewFunctionFromProto(proto)
-		f.Env = r.env(nil, nil)
-		f.Env.RawSetString("KEYS", lua.LNil)
-		f.Env.RawSetString("ARGV", lua.LNil)
-		names = f.Env.Metatable.(*lua.LTable)
-		names.RawSetString("__index", r.loader())
-		l.Push(f)
-		return 0
+	raised, err := m.protected(c, scriptRun{tx: tx, function: true, loading: lib, pausable: true}, func(s *lua.State) {
+		kept := s.NewTable(len(others)+1, 0)
+		lib.callbacks = s.NewTable(0, 0)
+		for i, l := range append(slices.Clip(others), lib) {
+			s.Set(kept, lua.Int(i+1), l.callbacks.Value())
+		}
+		s.SetField(s.Registry, "libraries", kept.Value())
+		s.Globals = m.loaderGlobals
+		s.Call(s.Load(chunk))
 	})
-	if names != nil { // from now on functions see what scripts do
-		names.RawSetString("__index", r.safe)
-	}
-	if failed != nil {
-		text, _, _ := strings.Cut(scriptError(failed, "user_function", ""), " script: ")
-		err = fmt.Errorf("Error registering functions: @%s", strings.TrimPrefix(text, "ERR "))
+	if raised != nil {
+		err = fmt.Errorf("Error registering functions: %s", errorText(raised))
 	}
 	if err == nil && len(lib.functions) == 0 {
 		err = fmt.Errorf("No functions registered")
@@ -139,95 +128,75 @@ func (r *scripts) read(c *conn, tx *db.Tx, text string) (*library, error) {
 	return lib, err
 }
 
-// loader makes the global names that a library sees while it is loaded.
-func (r *scripts) loader() *lua.LTable {
-	l := r.vm
-	api := l.SetFuncs(l.NewTable(), map[string]lua.LGFunction{"register_function": r.register, "log": r.library()["log"]})
-	setConstants(api)
-	m := l.NewTable()
-	m.RawSetString("__index", r.safe.Metatable.(*lua.LTable).RawGetString("__index")) // which tells what is missing
-	m.RawSetString("__newindex", l.GetGlobal("readonly"))
-	m.RawSetString("__metatable", lua.LFalse)
-	api.Metatable = m
-	names := l.NewTable()
-	names.RawSetString("redis", api)
-	names.Metatable = r.safe.Metatable
-	return names
-}
+// functionBytes is what a function takes beside its texts.
+const functionBytes = 256
 
 // register is redis.register_function.
-func (r *scripts) register(l *lua.LState) int {
-	f := &function{}
-	switch t, ok := l.Get(1).(*lua.LTable); {
-	case r.loading == nil: // a library may have kept it
-		l.RaiseError("redis.register_function can only be called on FUNCTION LOAD command")
-	case ok && l.GetTop() == 1:
-		t.ForEach(func(k, v lua.LValue) { f.set(l, lua.LVAsString(k), v) })
-	case l.GetTop() == 1:
-		l.RaiseError("calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).")
-	case l.GetTop() == 2:
-		if _, ok := l.Get(1).(lua.LString); !ok {
-			l.RaiseError("first argument to redis.register_function must be a string")
+func (m *machine) register(s *lua.State) int {
+	f, lib := &function{}, m.run.loading
+	require(s, lib != nil, "redis.register_function can only be called on FUNCTION LOAD command") // a library may have kept it
+	require(s, s.ArgCount() == 1 || s.ArgCount() == 2, "wrong number of arguments to redis.register_function")
+	if t := s.Arg(1).AsTable(); s.ArgCount() == 1 {
+		require(s, t != nil, "calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).")
+		for key, v := range t.All {
+			what, ok := key.ToString()
+			require(s, ok, "named argument key given to redis.register_function is not a string")
+			f.set(s, what, v)
 		}
-		if _, ok := l.Get(2).(*lua.LFunction); !ok {
-			l.RaiseError("second argument to redis.register_function must be a function")
-		}
-		f.set(l, "function_name", l.Get(1))
-		f.set(l, "callback", l.Get(2))
-	default:
-		l.RaiseError("wrong number of arguments to redis.register_function")
+		require(s, f.name != "", "redis.register_function must get a function name argument")
+		require(s, !f.call.IsNil(), "redis.register_function must get a callback argument")
+	} else {
+		require(s, s.Arg(1).Type() == lua.TypeString, "first argument to redis.register_function must be a string")
+		require(s, s.Arg(2).Type() == lua.TypeFunction, "second argument to redis.register_function must be a function")
+		f.name, f.call = s.Arg(1).String(), s.Arg(2)
 	}
-	switch {
-	case f.name == "" && l.GetTop() == 1:
-		l.RaiseError("redis.register_function must get a function name argument")
-	case f.call == nil:
-		l.RaiseError("redis.register_function must get a callback argument")
-	case !named(f.name):
-		l.RaiseError("Library names can only contain letters, numbers, or underscores(_) and must be at least one character long")
-	case slices.ContainsFunc(r.loading.functions, func(o *function) bool { return strings.EqualFold(o.name, f.name) }):
-		l.RaiseError("Function already exists in the library")
-	}
-	r.loading.functions = append(r.loading.functions, f)
+	require(s, named(f.name), "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long")
+	s.Retain(functionBytes + 2*len(f.name) + len(f.about))
+	key := s.String(strings.ToLower(f.name))
+	require(s, lib.callbacks.Get(key).IsNil(), "Function already exists in the library")
+	s.Set(lib.callbacks, key, f.call)
+	lib.functions = append(lib.functions, f)
 	return 0
 }
 
 // set takes one of the things that are said about a function.
-func (f *function) set(l *lua.LState, what string, v lua.LValue) {
-	text, isText := v.(lua.LString)
+func (f *function) set(s *lua.State, what string, v lua.Value) {
+	text, isText := v.AsString()
 	switch what {
 	case "function_name", "description":
-		if !isText {
-			l.RaiseError("%s argument given to redis.register_function must be a string", what)
-		}
+		require(s, isText, what+" argument given to redis.register_function must be a string")
 		if what == "description" {
-			f.about = string(text)
+			f.about = text
 		} else {
-			f.name = string(text)
+			f.name = text
 		}
 	case "callback":
-		call, ok := v.(*lua.LFunction)
-		if !ok {
-			l.RaiseError("callback argument given to redis.register_function must be a function")
-		}
-		f.call = call
+		require(s, v.Type() == lua.TypeFunction, "callback argument given to redis.register_function must be a function")
+		f.call = v
 	case "flags":
-		list, ok := v.(*lua.LTable)
-		if !ok {
-			l.RaiseError("flags argument to redis.register_function must be a table representing function flags")
-		}
-		for i := range list.Len() {
-			flag := lua.LVAsString(list.RawGetInt(i + 1))
-			if flag == "" || !strings.Contains(functionFlags, " "+flag+" ") {
-				l.RaiseError("unknown flag given")
+		list := v.AsTable()
+		require(s, list != nil, "flags argument to redis.register_function must be a table representing function flags")
+		for i := 1; !list.At(i).IsNil(); i++ {
+			flag, _ := list.At(i).AsString()
+			require(s, flag != "" && strings.Contains(functionFlags, " "+lua.Excerpt(flag)+" "), "unknown flag given")
+			if !slices.Contains(f.flags, flag) {
+				f.flags = append(f.flags, flag)
 			}
-			f.flags = append(f.flags, flag)
 		}
 	default:
-		l.RaiseError("unknown argument given to redis.register_function")
+		require(s, false, "unknown argument given to redis.register_function")
 	}
 }
 
 func (c *conn) fcall(tx *db.Tx, a [][]byte) {
+	r := &c.l.s.scripts
+	if l := r.libs[c.db.DB]; l == nil || l.vm != r.machine(c) { // reading the libraries may pause
+		cloneAll(a)
+	}
+	c.runJob(func() { c.callFunction(tx, a) }, nil)
+}
+
+func (c *conn) callFunction(tx *db.Tx, a [][]byte) {
 	r := &c.l.s.scripts
 	libs, err := r.libraries(c, tx)
 	if err != nil {
@@ -252,23 +221,21 @@ func (c *conn) fcall(tx *db.Tx, a [][]byte) {
 		c.fail("ERR Can not execute a script with write flag using *_ro command.")
 		return
 	}
-	r.readOnly = reads
-	c.runScript(tx, func() error {
-		return r.run(c, tx, "user_function", f.name, func(l *lua.LState) int {
-			l.Push(f.call)
-			for _, list := range [][][]byte{a[3 : 3+keys], a[3+keys:]} {
-				t := l.CreateTable(len(list), 0)
-				for _, p := range list {
-					t.Append(lua.LString(p))
-				}
-				l.Push(t)
-			}
-			return 2
-		})
+	m := libs.vm
+	c.runScript(m, scriptRun{tx: tx, readOnly: reads, function: true}, f.name, func(s *lua.State) lua.Value {
+		s.Globals = m.functionGlobals
+		keyList, argList := pushList(s, a[3:3+keys]), pushList(s, a[3+keys:])
+		m.run.pausable = true
+		return s.Call(f.call, keyList, argList)
 	})
 }
 
 func (c *conn) function(tx *db.Tx, a [][]byte) {
+	cloneAll(a) // reading the libraries may pause
+	c.runJob(func() { c.manageFunctions(tx, a) }, nil)
+}
+
+func (c *conn) manageFunctions(tx *db.Tx, a [][]byte) {
 	r := &c.l.s.scripts
 	libs, err := r.libraries(c, tx)
 	if err != nil && !is(a[1], "flush") {
@@ -320,8 +287,8 @@ func (c *conn) function(tx *db.Tx, a [][]byte) {
 		c.int(int64(len(libs.list)))
 		c.text("functions_count")
 		c.int(int64(len(libs.byName)))
-	case is(sub, "kill") && len(a) == 2: // who runs one has the loop
-		c.fail("NOTBUSY No scripts in execution right now.")
+	case is(sub, "kill") && len(a) == 2: // in a transaction
+		c.fail(msgNotBusy)
 	case is(sub, "help"):
 		c.help("FUNCTION", "DELETE <LIBRARY NAME>", "DUMP", "FLUSH [ASYNC|SYNC]", "KILL", "LIST [LIBRARYNAME PATTERN] [WITHCODE]",
 			"LOAD [REPLACE] <FUNCTION CODE>", "RESTORE <PAYLOAD> [FLUSH|APPEND|REPLACE]", "STATS")
@@ -333,7 +300,7 @@ func (c *conn) function(tx *db.Tx, a [][]byte) {
 // loadLibrary stores a library, if it can be read and no function has the name of another's.
 func (c *conn) loadLibrary(tx *db.Tx, libs *libraries, text string, replace bool) (string, error) {
 	r := &c.l.s.scripts
-	l, err := r.read(c, tx, text)
+	l, err := libs.vm.read(c, tx, text, libs.list)
 	if err != nil {
 		return "", err
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/gateway/resp"
+	"github.com/atollstore/atoll/internal/medium/db"
 )
 
 const aLibrary = `#!lua name=mylib
@@ -74,6 +75,34 @@ func TestFunctionsLikeRedis(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Stored libraries may have syntax that Redis refuses.
+func TestStoredLibraryBeyondLua51(t *testing.T) {
+	addr, s := start(t, resp.Options{})
+	d, err := db.OpenMemory(db.Options{})
+	if err == nil {
+		err = d.Update(t.Context(), func(tx *db.Tx) error {
+			tx.SetLibrary("old", `#!lua name=old
+				local text = '\321';;
+				redis.register_function
+				('odd', function()
+					for i = 1, 5 do
+						if i % 2 == 0 then goto continue end
+						local digit = load('return ' .. i)()
+						text = text .. digit
+						::continue::
+					end
+					return {text, select('#', unpack({}, 1, 10000))}
+				end)`)
+			return nil
+		})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.put("db0", d)
+	dial(t, addr).want("[A135 :10000]", "FCALL", "odd", "0")
 }
 
 // Libraries belong to their database: they outlive the machine that runs them, come back from

@@ -28,7 +28,7 @@ func TestGreedyScripts(t *testing.T) {
 	c := dial(t, addr)
 	c.want("+OK", "CONFIG", "SET", "lua-time-limit", "60000")
 	deep := "return " + strings.Repeat("#", 20_000) + "x"
-	const twice = "local s = ('x'):rep(2^26) "
+	const large = "local s, t = ('x'):rep(2^20), {} for i = 1, 300 do t[i] = s end "
 	for _, x := range []struct {
 		want string
 		args []string
@@ -36,13 +36,13 @@ func TestGreedyScripts(t *testing.T) {
 		{"too many syntax levels", []string{"SCRIPT", "LOAD", deep}},
 		{"too many syntax levels", []string{"FUNCTION", "LOAD", "#!lua name=deep\n" + deep}},
 		{"too many syntax levels", []string{"EVAL", "return select(2, loadstring(ARGV[1]))", "0", deep}},
-		{"too large", []string{"EVAL", twice + "return #cmsgpack.pack({s, 1})", "0"}},
-		{"too large", []string{"EVAL", twice + "return #struct.pack('sb', s, 1)", "0"}},
-		{"too large", []string{"EVAL", twice + "return #table.concat({s, s})", "0"}},
-		{"too large", []string{"EVAL", "local t = {('x'):rep(2^20)} for i = 1, 7 do t = {t, t} end return #cjson.encode(t)", "0"}},
+		{"used more than", []string{"EVAL", "return #cmsgpack.pack(('x'):rep(2^28))", "0"}},
+		{"used more than", []string{"EVAL", large + "return #table.concat(t)", "0"}},
+		{"used more than", []string{"EVAL", large + "return redis.call('rpush', 'k', unpack(t))", "0"}},
+		{"used more than", []string{"EVAL", large + "return " + strings.Repeat("s .. ", 300) + "s", "0"}},
+		{"too many captures", []string{"EVAL", "return string.find('a', string.rep('(', 8000000))", "0"}},
 	} {
-		// What is left for the collector counts as memory, too.
-		if reply := c.do(x.args...); !strings.Contains(reply, x.want) && !strings.Contains(reply, "used more than") {
+		if reply := c.do(x.args...); !strings.Contains(reply, x.want) {
 			t.Errorf("%.90q: %.90s", x.args, reply)
 		}
 	}

@@ -49,6 +49,7 @@ type loop struct {
 	// sources are the databases that the message being published may tell of.
 	sources [2]*db.DB
 
+	jobs    jobs
 	blocked map[*db.DB]*waiting
 	reads   chan func() // to free readers, who end when it is closed
 
@@ -118,6 +119,7 @@ func newLoop(s *Server) (*loop, error) {
 	}
 	l := &loop{s: s, epoll: ep, wake: wake, buf: make([]byte, readSize), conns: make(map[int]*conn),
 		round: &round{}, blocked: make(map[*db.DB]*waiting), reads: make(chan func())}
+	l.jobs.tick.Store(true)
 	l.timer = time.AfterFunc(time.Hour, l.part)
 	l.reaper = time.AfterFunc(idleAfter/2, l.reap)
 	l.wg.Go(l.lead)
@@ -145,7 +147,7 @@ func (l *loop) lead() {
 	events := make([]unix.EpollEvent, 256)
 	for {
 		timeout := -1
-		if len(l.again) > 0 {
+		if len(l.again) > 0 || len(l.jobs.paused) > 0 {
 			timeout = 0
 		}
 		n, err := unix.EpollWait(l.epoll, events, timeout)
@@ -154,6 +156,7 @@ func (l *loop) lead() {
 			return
 		}
 		l.now = time.Now()
+		l.resumeJob()
 		again := l.again
 		l.again = nil
 		l.attend(events[:max(n, 0)])
@@ -226,6 +229,7 @@ func (l *loop) runPosted() {
 func (l *loop) reap() {
 	l.post(func() {
 		l.s.reap(l.now)
+		l.s.scripts.trim(nil)
 		close(l.reads)
 		l.reads = make(chan func())
 		l.reaper.Reset(idleAfter / 2)
@@ -234,6 +238,7 @@ func (l *loop) reap() {
 
 // end closes everything.
 func (l *loop) end() {
+	l.stopJobs()
 	for _, on := range l.blocked {
 		close(on.quit)
 	}
@@ -257,6 +262,7 @@ func (l *loop) end() {
 		o.leave()
 	}
 	clear(l.s.dbs)
+	l.endJobs()
 	l.s.scripts.flush()
 	close(l.reads)
 	l.timer.Stop()
@@ -268,7 +274,9 @@ func (l *loop) end() {
 // not free, or it has failed or was closed.
 func (l *loop) tryTurn(d *db.DB) *db.Tx {
 	if l.at != d {
-		l.leave()
+		if l.leave(); l.jobs.holds(d) {
+			return nil
+		}
 		if l.tx = d.TryEnter(); l.tx != nil && d.Err() != nil {
 			l.tx.Leave()
 			l.tx = nil

@@ -267,6 +267,9 @@ func (c *conn) listen(tx *db.Tx, d *db.DB) *waiting {
 // to those of which nobody wants to know.
 func (l *loop) serveBlocked() {
 	for d, on := range l.blocked {
+		if d.Err() == nil && (on.woken || len(on.clients) == 0 && l.s.events == "") && !l.mayEnter(d) {
+			continue
+		}
 		if d.Err() != nil {
 			for _, list := range on.clients { // nothing was done for them, and they may wait elsewhere
 				for _, c := range list {

@@ -143,15 +143,40 @@ func (c *conn) unsubscribe() {
 }
 
 func (c *conn) publish(_ *db.Tx, a [][]byte) {
-	if c.multi != nil { // of a transaction or script, which may yet be lost
+	h, m := c.l.s.hub(c.user), message{is(a[0], "spublish"), string(a[1]), a[2]}
+	if j := c.l.jobs.current; j != nil {
+		m.text = slices.Clone(m.text)
+		j.messages = append(j.messages, m)
+		c.int(h.receivers(m))
+		return
+	}
+	if c.multi != nil { // of a transaction, which may yet be lost
 		c.l.sources = c.used
 		defer func() { c.l.sources = [2]*db.DB{} }()
 	}
-	if is(a[0], "spublish") {
-		c.int(c.l.s.hub(c.user).send(delivery{topic{"ssubscribe", string(a[1])}, string(a[1]), a[2]}))
-		return
+	c.int(h.publish(m))
+}
+
+// publish sends a message and returns how many clients hear it.
+func (h *hub) publish(m message) int64 {
+	if m.sharded {
+		return h.send(delivery{topic{"ssubscribe", m.channel}, m.channel, m.text})
 	}
-	c.int(c.l.s.hub(c.user).tell(string(a[1]), a[2]))
+	return h.tell(m.channel, m.text)
+}
+
+// receivers returns what publish would.
+func (h *hub) receivers(m message) int64 {
+	if m.sharded {
+		return h.count(topic{"ssubscribe", m.channel})
+	}
+	n := h.count(topic{"subscribe", m.channel})
+	for pattern := range h.patterns {
+		if glob([]byte(pattern), []byte(m.channel)) {
+			n += h.count(topic{"psubscribe", pattern})
+		}
+	}
+	return n
 }
 
 // tell sends a message to all who hear a channel and returns how many there are.

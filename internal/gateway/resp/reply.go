@@ -102,7 +102,7 @@ func (c *conn) head(kind byte, n int) {
 // flooded reports whether more replies wait than a connection may have. Then they grow no
 // further, and it ends with the round: a short request can ask for any amount.
 func (c *conn) flooded() bool {
-	if len(c.out)-c.sent-outClose > c.parser.limit.bulk {
+	if len(c.out)-c.sent-outClose > c.parser.limit.bulk || c.maxReply > 0 && len(c.out) > c.maxReply {
 		c.cut = true
 	}
 	return c.cut

@@ -83,7 +83,29 @@ local t = {5,2,8} table.sort(t) return t
 return string.gsub('hello world','o','0')
 return {string.find('hello','l+')}
 return tonumber('0x10') + tonumber('7',8)
-return {tostring(0.1), tostring(100), 1.5 .. ''}`), "\n")
+return {tostring(0.1), tostring(100), 1.5 .. ''}
+return {0/0, 1/0, 1e30, {double=1/0}, {double=0.1}, {big_number='1\n2'}, {verbatim_string={format='md', string='a'}}}
+return {{map={a=1,b=2,c=3}}, {set={a=1,b=1}}, {err='-a b'}, {ok='a\0b'}, redis.error_reply(''), redis.error_reply('-a b\n')}
+error()
+error(true)
+error({err=1})
+error('plain', 0)
+x x
+return 1 +
+return _G[1]
+setmetatable(_G, {})
+getmetatable('').__index = nil
+rawset(_G, 'x', 1)
+table.insert(string, 1)
+KEYS = 1
+KEYS[1] = 'mine' return KEYS
+coroutine.yield()
+local function f() return 1 + f() end return f()
+local n = 0 local function f() n = n + 1 pcall(f) end pcall(f) return n
+return {redis.acl_check_cmd('set', 'a', 'b'), redis.replicate_commands(), redis.breakpoint()}
+redis.acl_check_cmd('nope')
+return {math.random(1000), math.random(1000)}
+return redis.call('publish', 'channel', 'text')`), "\n")
 
 // Scripts answer as they do in Redis.
 func TestScriptsLikeRedis(t *testing.T) {
@@ -137,3 +159,44 @@ func TestScriptLimits(t *testing.T) {
 
 // sum returns the name of a script.
 func (c *client) sum(script string) string { return c.do("SCRIPT", "LOAD", script) }
+
+// Scripts compute what Lua 5.1 does, also where Redis is not there to ask.
+func TestScriptResults(t *testing.T) {
+	addr, _ := start(t, resp.Options{})
+	c := dial(t, addr)
+	c.want(":3", "ZADD", "z", "1", "a", "1e17", "b", "inf", "c")
+	for script, want := range map[string]string{
+		"local a,b=1,2 a,b=b,a return {a,b}":                                                    "[:2 :1]",
+		"local n=0 local function inc() n=n+1 end pcall(cjson.decode,'{') inc() inc() return n": ":2",
+		"return tostring(tonumber('1e3'))":                                                      "1000",
+		"return tostring(tonumber(redis.call('zscore','z','b')))":                               "1e+17",
+		"return tostring(tonumber(redis.call('zscore','z','c')))":                               "inf",
+		"return redis.call('zcount','z',0,math.huge)":                                           ":3",
+		"return 1234567.5 ..''":                                                                 "1234567.5",
+		"return cjson.encode({price=19.99})":                                                    `{"price":19.99}`,
+		"return string.format('%.2f',ARGV[1])":                                                  "1.50",
+		"return string.match('a.b-c','^[%w-.]+$')":                                              "a.b-c",
+		"local s=0 for i=1,ARGV[2] do s=s+i end return s":                                       ":6",
+		"local t={} t[50000000]=1 return 1":                                                     ":1",
+	} {
+		c.want(want, "EVAL", script, "0", "1.5", "3")
+	}
+	c.send("EVAL", "error({})", "0") // which ends Redis 7.0
+	c.wantNext("-ERR unknown error script: ")
+}
+
+// What a script writes and what it returns count against its memory, and what it overwrites does not.
+func TestScriptDataIsCounted(t *testing.T) {
+	addr, _ := patientServer(t, resp.Options{})
+	c := dial(t, addr)
+	const ballast = "local ballast, s = ('x'):rep(220 * 2^20), ('x'):rep(10000) "
+	for script, want := range map[string]string{
+		"for i = 1, 9000 do redis.call('set', i, s) end":            "-ERR the script used more than",
+		"for i = 1, 9000 do redis.call('publish', 'c', s) end":      "-ERR the script used more than",
+		"for i = 1, 9000 do redis.call('set', 'k', s) end return 1": ":1",
+	} {
+		c.send("EVAL", ballast+script, "0")
+		c.wantNext(want)
+	}
+	c.want(":1", "DBSIZE")
+}

@@ -111,7 +111,7 @@ func New(o Options) (*Server, error) {
 	s.life, s.endLife = context.WithCancel(context.Background())
 	s.links = make(map[string]*linkSet)
 	s.cursors = newCursors()
-	s.scripts = scripts{s: s, bySum: make(map[string]*script)}
+	s.scripts = newScripts(s)
 	s.mu.listeners = make(map[net.Listener]struct{})
 	s.commands = commandTable()
 	s.config = defaultConfig(s.o.MaxClients)

@@ -112,20 +112,24 @@ func (tx *Tx) Next() { tx.told = Event{} }
 // Leave ends the turn. What was learned in it may be told to others, and changes
 // acknowledged, when Sync has returned nil for the Mark.
 func (tx *Tx) Leave() Mark {
-	db := tx.db
-	mark := Mark(tx.applied)
-	if tx.pending() {
-		mark++
-	}
+	mark := tx.Mark()
 	if len(tx.dirty) == 0 {
 		tx.admitted = 0
 	}
-	if db.settled.Load() {
-		mark = void
-	}
 	tx.forget()
-	db.turn.Unlock()
+	tx.db.turn.Unlock()
 	return mark
+}
+
+// Mark returns what Leave would return now. Sync may have to wait for the turn to end.
+func (tx *Tx) Mark() Mark {
+	switch {
+	case tx.db.settled.Load():
+		return void
+	case tx.pending():
+		return Mark(tx.applied) + 1
+	}
+	return Mark(tx.applied)
 }
 
 // pending reports whether there are changes that no synced batch has yet. The removal of

@@ -1,0 +1,68 @@
+package resp_test
+
+import (
+	"math/rand/v2"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/gateway/resp"
+)
+
+// numberFrom returns the number in an environment variable, if that is set.
+func numberFrom(t *testing.T, variable string, otherwise int) int {
+	t.Helper()
+	if os.Getenv(variable) == "" {
+		return otherwise
+	}
+	n, err := strconv.Atoi(os.Getenv(variable))
+	if err != nil {
+		t.Fatalf("%s: %v", variable, err)
+	}
+	return n
+}
+
+var luaAddresses = regexp.MustCompile(`: 0x[0-9a-f]{6,}`)
+
+// Random programs have the results that they have in Redis. ATOLL_SEED draws others, and
+// ATOLL_LUA_PROGRAMS says how many.
+func TestLuaProgramsLikeRedis(t *testing.T) {
+	t.Setenv("LC_ALL", "C") // by which Redis compares strings
+	theirs := redis(t)
+	addr, _ := start(t, resp.Options{})
+	ours := dial(t, addr)
+	ours.want("+OK", "CONFIG", "SET", "lua-time-limit", "600000")
+	programs := 3000
+	if os.Getenv("ATOLL_LONG") != "" {
+		programs = 100_000
+	}
+	seed := numberFrom(t, "ATOLL_SEED", 1)
+	failures := 0
+	for i := range numberFrom(t, "ATOLL_LUA_PROGRAMS", programs) {
+		if i%1000 == 0 {
+			theirs.want("+OK", "SCRIPT", "FLUSH")
+		}
+		g := luaGenerator{Rand: rand.New(rand.NewPCG(uint64(seed), uint64(i)))}
+		program := g.program()
+		theirs.send("EVAL", program, "0")
+		have := luaAddresses.ReplaceAllString(ours.do("EVAL", program, "0"), "")
+		want := luaAddresses.ReplaceAllString(theirs.reply(false), "")
+		if strings.HasPrefix(want, "-") {
+			t.Errorf("program %d is faulty: %s\n%s", i, want, strings.TrimPrefix(program, luaPrelude))
+		} else if have != want {
+			same := 0
+			for same < min(len(have), len(want)) && have[same] == want[same] {
+				same++
+			}
+			from := max(same-100, 0)
+			t.Errorf("program %d:\n%s\nHere:  %.250q\nRedis: %.250q", i, strings.TrimPrefix(program, luaPrelude), have[from:], want[from:])
+		} else {
+			continue
+		}
+		if failures++; failures == 30 {
+			t.FailNow()
+		}
+	}
+}

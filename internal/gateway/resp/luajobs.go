@@ -1,0 +1,306 @@
+package resp
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/atollstore/atoll/internal/medium/db"
+)
+
+// A request that runs Lua is a job: it runs in a coroutine of the loop, so that it can pause. A
+// paused job keeps the turns of its databases, and its connection is away. The loop serves other
+// clients, and gives one job a slice of time in each round. A job and the loop never run at once.
+
+const (
+	firstSlice = 10 * time.Millisecond // most scripts end within it
+	laterSlice = time.Millisecond
+	jobTick    = 2 * time.Millisecond // how often a script looks at the time
+
+	messageBytes = 96 // what a waiting message takes beside its texts
+)
+
+// jobs is the loop's part in this.
+type jobs struct {
+	current  *job
+	paused   []*job // in the order of their next slices
+	idle     *coroutine
+	draining bool // jobs are stopped instead of paused
+
+	tick  atomic.Bool // set unless timer runs
+	timer *time.Timer
+}
+
+type job struct {
+	c         *conn
+	coroutine *coroutine
+	script    *scriptRun // the last one that it has started
+	sliceEnd  time.Time
+	out       []byte    // its reply, or the connection's other replies while it runs
+	messages  []message // wait for its end, since it may be taken back
+	sources   [2]*db.DB // that the messages may tell of
+
+	// While it is paused.
+	turns    []heldTurn // the first is loop.at
+	selected *opened
+	marks    []mark // that its reply waits for, once it has ended
+	done     chan struct{}
+}
+
+// message is a PUBLISH or SPUBLISH.
+type message struct {
+	sharded bool
+	channel string
+	text    []byte
+}
+
+// coroutine runs one body after another, and so keeps the stack that commands need.
+type coroutine struct {
+	body   func() // nil when it has returned
+	resume func() (struct{}, bool)
+	yield  func(struct{}) bool
+	stop   func()
+	out    []byte // a buffer for the next job
+}
+
+func newCoroutine() *coroutine {
+	co := &coroutine{}
+	co.resume, co.stop = iter.Pull(func(yield func(struct{}) bool) {
+		for co.yield = yield; co.body != nil; yield(struct{}{}) {
+			co.body()
+			co.body = nil
+		}
+	})
+	return co
+}
+
+// runsLua reports whether a command is one of EVAL, FCALL and FUNCTION.
+func runsLua(cmd *command) bool {
+	return strings.HasPrefix(cmd.name, "eval") || strings.HasPrefix(cmd.name, "fcall") || cmd.name == "function"
+}
+
+// startTick makes the running script look at the time again soon. The timer is not stopped when a
+// script ends, so short scripts rarely touch it.
+func (js *jobs) startTick() {
+	js.tick.Store(false)
+	if js.timer == nil {
+		js.timer = time.AfterFunc(jobTick, func() { js.tick.Store(true) })
+	} else {
+		js.timer.Reset(jobTick)
+	}
+}
+
+func (js *jobs) sliceOver() bool { return js.current != nil && time.Now().After(js.current.sliceEnd) }
+
+// pause returns to the loop from the current job, until its next slice.
+func (js *jobs) pause() { js.current.coroutine.yield(struct{}{}) }
+
+// holds reports whether a paused job has the turn of a database.
+func (js *jobs) holds(d *db.DB) bool {
+	for _, j := range js.paused {
+		if slices.ContainsFunc(j.turns, func(h heldTurn) bool { return h.db == d && h.tx != nil }) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayEnter reports whether the loop may call enter. It must not wait for a turn while a job is
+// paused: whoever has that turn may be waiting for the job's.
+func (l *loop) mayEnter(d *db.DB) bool { return len(l.jobs.paused) == 0 || l.tryTurn(d) != nil }
+
+// runJob runs body with the turns that the loop has, and after that then, which may be nil. If body
+// pauses, runJob returns early with the connection away. The request's arguments are invalid then.
+func (c *conn) runJob(body, then func()) {
+	l := c.l
+	if l.jobs.current != nil { // a script in a transaction
+		body()
+		return
+	}
+	co := l.jobs.idle
+	if l.jobs.idle = nil; co == nil {
+		co = newCoroutine()
+	}
+	co.body = body
+	j := &job{c: c, coroutine: co, out: co.out, sources: c.used}
+	// The turns may not end in this round, whose other replies have to wait for what came before.
+	for _, h := range l.beside {
+		l.round.note(mark{h.db, h.tx.Mark()})
+	}
+	if l.at != nil {
+		l.round.note(mark{l.at, l.tx.Mark()})
+	}
+	if j.runSlice(firstSlice) {
+		j.answer(then)
+		return
+	}
+	j.done = make(chan struct{})
+	j.setAside()
+	wrote := c.wrote
+	c.leaveFor(func() func() {
+		<-j.done
+		return func() {
+			for _, m := range j.marks {
+				l.round.note(m)
+				c.uses(m.db)
+			}
+			c.wrote = c.wrote || wrote
+			j.answer(then)
+		}
+	})
+}
+
+// runSlice runs the job until it pauses, or until it ends, which it reports.
+func (j *job) runSlice(length time.Duration) (ended bool) {
+	c, js := j.c, &j.c.l.jobs
+	js.current, j.sliceEnd = j, time.Now().Add(length)
+	c.out, j.out = j.out, c.out
+	func() {
+		defer func() { js.current, c.out, j.out = nil, j.out, c.out }() // also after a panic
+		j.coroutine.resume()
+	}()
+	if j.coroutine.body != nil {
+		return false
+	}
+	if j.coroutine.out = nil; js.idle == nil {
+		js.idle = j.coroutine
+	} else {
+		j.coroutine.stop()
+	}
+	j.deliver()
+	return true
+}
+
+// deliver publishes the messages of a job that has ended.
+func (j *job) deliver() {
+	l := j.c.l
+	l.sources = j.sources
+	for _, m := range j.messages {
+		l.s.hub(j.c.user).publish(m)
+	}
+	l.sources = [2]*db.DB{}
+}
+
+// answer adds the reply of a job that has ended to those of its connection.
+func (j *job) answer(then func()) {
+	c := j.c
+	if len(c.out) == 0 && len(j.out) > readSize {
+		c.out = j.out
+	} else if c.out = append(c.out, j.out...); cap(j.out) <= readSize && c.l.jobs.idle != nil {
+		c.l.jobs.idle.out = j.out[:0]
+	}
+	if then != nil {
+		then()
+	}
+}
+
+// setAside takes the turns of a job that has paused from the loop.
+func (j *job) setAside() {
+	l := j.c.l
+	j.turns, j.selected = append([]heldTurn{{l.at, l.tx}}, l.beside...), j.c.db
+	l.at, l.tx, l.beside = nil, nil, nil
+	for i, h := range j.turns {
+		if h.db == l.s.empty { // stands for the databases of other clients too, and never changes
+			h.tx.Leave()
+			j.turns[i].tx = nil
+		}
+	}
+	l.jobs.paused = append(l.jobs.paused, j)
+}
+
+// resumeJob gives a slice to the job that has waited longest.
+func (l *loop) resumeJob() {
+	if len(l.jobs.paused) == 0 {
+		return
+	}
+	l.leave()
+	j := l.jobs.paused[0]
+	l.jobs.paused = slices.Delete(l.jobs.paused, 0, 1)
+	for i, h := range j.turns {
+		if h.db == l.s.empty {
+			j.turns[i].tx = h.db.Enter()
+		}
+	}
+	l.at, l.tx, l.beside = j.turns[0].db, j.turns[0].tx, j.turns[1:]
+	j.c.db, j.selected.used = j.selected, l.now
+
+	paused := false
+	defer func() {
+		if !paused {
+			close(j.done)
+		}
+	}()
+	defer j.c.survive()
+	if paused = !j.runSlice(laterSlice); paused {
+		j.setAside()
+		return
+	}
+	if l.at != nil && l.blocked[l.at] != nil {
+		l.serve(l.at)
+	}
+	for _, h := range append(l.beside, heldTurn{l.at, l.tx}) {
+		if h.db != nil {
+			j.marks = append(j.marks, mark{h.db, h.tx.Mark()})
+		}
+	}
+	l.leave()
+}
+
+// stopJobs stops the paused jobs, and from now on all that would pause.
+func (l *loop) stopJobs() {
+	for l.jobs.draining = true; len(l.jobs.paused) > 0; {
+		l.resumeJob()
+	}
+}
+
+// endJobs is stopJobs for a loop that ends.
+func (l *loop) endJobs() {
+	l.stopJobs()
+	if l.jobs.idle != nil {
+		l.jobs.idle.stop()
+	}
+	if l.jobs.timer != nil {
+		l.jobs.timer.Stop()
+	}
+}
+
+// Drain stops long scripts, now and later, so that their databases can be closed. It does not wait.
+func (s *Server) Drain() { s.l.post(s.l.stopJobs) }
+
+// isKill reports whether a request is SCRIPT KILL or FUNCTION KILL.
+func isKill(cmd *command, a [][]byte) bool {
+	return len(a) == 2 && (cmd.name == "script" || cmd.name == "function") && is(a[1], "kill")
+}
+
+const msgNotBusy = "NOTBUSY No scripts in execution right now."
+
+// kill stops a script that the client may stop: that of the selected database if there is one.
+// It needs no turn, and asks the database's primary if that is another server.
+func (c *conn) kill(cmd *command, a [][]byte) {
+	var found *job
+	for _, j := range c.l.jobs.paused {
+		selected := j.c.user == c.user && j.c.dbName == c.dbName
+		if selected || found == nil && c.far == nil && (j.c.user == c.user || c.admin) {
+			found = j
+		}
+	}
+	switch {
+	case found == nil && c.far != nil:
+		c.forward(cmd, a)
+	case found == nil:
+		if c.use(read, func() { c.kill(cmd, a) }, a) {
+			c.fail(msgNotBusy)
+		}
+	case found.script.function && cmd.name == "script":
+		c.fail("BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.")
+	case !found.script.function && cmd.name == "function":
+		c.fail("BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.")
+	default:
+		//lint:ignore ST1005 as Redis says it
+		found.script.stop = fmt.Errorf("Script killed by user with %s KILL; nothing of it was done", strings.ToUpper(cmd.name))
+		c.ok()
+	}
+}

@@ -1,0 +1,17 @@
+package db
+
+// MemoryEstimate returns about how many bytes the records in memory take. Within a turn it counts
+// a value again each time that it is replaced.
+func (tx *Tx) MemoryEstimate() int { return tx.size }
+
+// Memory is MemoryEstimate without the replaced values. It visits every record.
+func (tx *Tx) Memory() (bytes int) {
+	for key, r := range tx.recs {
+		if bytes += len(key) + recCost; r.row != nil {
+			bytes += len(r.row.val)
+		} else {
+			bytes += len(r.val)
+		}
+	}
+	return bytes
+}
