@@ -18,12 +18,12 @@
 //
 // # Invariants
 //
-//	U1  Memory is charged before it is allocated. Only reachable values count against the
+//	J1  Memory is charged before it is allocated. Only reachable values count against the
 //	    limit (memory.go).
-//	U2  The interrupt flag is checked before each instruction, and in each library loop whose
+//	J2  The interrupt flag is checked before each instruction, and in each library loop whose
 //	    work is more than one pass over its input.
-//	U3  Every recursion in Go has a depth limit.
-//	U4  A script cannot catch an abort, and no panic leaves Run or Compile.
+//	J3  Every recursion in Go has a depth limit.
+//	J4  A script cannot catch an abort, and no panic leaves Run or Compile.
 //
 // # What it does not do
 //

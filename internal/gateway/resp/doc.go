@@ -17,6 +17,9 @@
 // goroutine becomes the loop, and the connections of the round are away until it
 // is done.
 //
+// A script runs in the loop too, but pauses every few milliseconds once it is long. It keeps the
+// turn of its database meanwhile, and the loop serves the others (luajobs.go).
+//
 // Messages cross servers on links (links.go, relay.go): a server subscribes at each of the
 // others to what its own clients have subscribed to.
 //

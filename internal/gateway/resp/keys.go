@@ -94,7 +94,7 @@ func (c *conn) keys(tx *db.Tx, a [][]byte) {
 	low, high := prefix(a[1])
 	all := string(a[1]) == "*"
 	var list [][]byte
-	seen := make(map[string]bool)
+	seen, left := make(map[string]bool), c.resultAllowance()
 	for _, kind := range c.spaces() {
 		tx.Names(kind, low, high, false, func(name []byte, _ db.Kind) bool {
 			if (all || glob(a[1], name)) && !seen[string(name)] {
@@ -102,9 +102,14 @@ func (c *conn) keys(tx *db.Tx, a [][]byte) {
 					seen[string(name)] = true
 				}
 				list = append(list, bytes.Clone(name))
+				return left.take(name)
 			}
 			return true
 		})
+	}
+	if left.exceeded() {
+		c.fail(msgResultTooLarge)
+		return
 	}
 	c.list(list)
 }
@@ -202,6 +207,7 @@ func (c *conn) scan(tx *db.Tx, a [][]byte) {
 	var list [][]byte
 	var last string
 	var looked int64
+	page := allowance(scanPageBytes)
 	for _, kind := range c.spaces() {
 		if kind < first || looked == o.count {
 			continue
@@ -211,7 +217,9 @@ func (c *conn) scan(tx *db.Tx, a [][]byte) {
 		}
 		tx.Names(kind, low, high, false, func(name []byte, k db.Kind) bool {
 			if o.matches(name) && (!o.only || o.kind == k) {
-				list = append(list, bytes.Clone(name))
+				if list = append(list, bytes.Clone(name)); !page.take(name) {
+					o.count = looked + 1
+				}
 			}
 			looked++
 			last = string(append([]byte{byte(kind)}, name...))
@@ -263,6 +271,7 @@ func (c *conn) scanElements(tx *db.Tx, a [][]byte) {
 	var list [][]byte
 	var last string
 	var looked int64
+	page := allowance(scanPageBytes)
 	tx.Each(kind, a[1], low, high, false, func(name []byte, v db.Value) bool {
 		if o.matches(name) {
 			list = append(list, name)
@@ -271,6 +280,9 @@ func (c *conn) scanElements(tx *db.Tx, a [][]byte) {
 				list = append(list, v.Text())
 			case db.ZSet:
 				list = append(list, c.scoreText(db.ScoreOf(v)))
+			}
+			if !page.take(name) || !page.take(v) {
+				o.count = looked + 1
 			}
 		}
 		looked++

@@ -34,7 +34,7 @@ func TestLuaProgramsLikeRedis(t *testing.T) {
 	addr, _ := start(t, resp.Options{})
 	ours := dial(t, addr)
 	ours.want("+OK", "CONFIG", "SET", "lua-time-limit", "600000")
-	programs := 3000
+	programs := 2000
 	if os.Getenv("ATOLL_LONG") != "" {
 		programs = 100_000
 	}

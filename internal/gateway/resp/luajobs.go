@@ -238,6 +238,7 @@ func (l *loop) resumeJob() {
 		j.setAside()
 		return
 	}
+	j.c.db = nil // the server may have let go of it during a pause
 	if l.at != nil && l.blocked[l.at] != nil {
 		l.serve(l.at)
 	}

@@ -200,3 +200,27 @@ func TestScriptDataIsCounted(t *testing.T) {
 	}
 	c.want(":1", "DBSIZE")
 }
+
+// A script in the manner of a job queue's: it decodes its options, and calls a few commands.
+func BenchmarkQueueScript(b *testing.B) {
+	const pipeline = 100
+	addr, _ := start(b, resp.Options{})
+	c := dial(b, addr)
+	request := strings.Repeat(encode("EVALSHA", c.sum(`
+		local options = cjson.decode(ARGV[2])
+		local id = redis.call('INCR', KEYS[1]) % 1000
+		redis.call('HSET', ARGV[1] .. id, 'name', options.name, 'opts', cjson.encode(options), 'delay', options.delay or 0)
+		redis.call('LPUSH', KEYS[2], id)
+		return redis.call('RPOP', KEYS[2])`), "2", "id", "wait", "queue:", `{"name":"mail","attempts":3}`), pipeline)
+	for b.Loop() {
+		if _, err := c.Write([]byte(request)); err != nil {
+			b.Fatal(err)
+		}
+		for range pipeline {
+			if reply := c.reply(false); reply[0] == '-' {
+				b.Fatal(reply)
+			}
+		}
+	}
+	b.ReportMetric(float64(b.N*pipeline)/b.Elapsed().Seconds(), "scripts/s")
+}

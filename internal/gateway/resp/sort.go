@@ -62,9 +62,14 @@ func (c *conn) sort(tx *db.Tx, a [][]byte) {
 	if !ok {
 		return
 	}
-	items, kind, err := c.items(tx, a[1])
+	left := c.resultAllowance()
+	items, kind, err := c.items(tx, a[1], &left)
 	if err != nil {
 		c.err(err)
+		return
+	}
+	if left.exceeded() {
+		c.fail(msgResultTooLarge)
 		return
 	}
 	if o.by == nil || bytes.IndexByte(o.by, '*') >= 0 {
@@ -73,7 +78,10 @@ func (c *conn) sort(tx *db.Tx, a [][]byte) {
 			it.text = it.name
 			if o.by != nil {
 				it.text = lookUp(tx, o.by, it.name)
-				it.none = it.text == nil
+				if it.none = it.text == nil; !left.take(it.text) {
+					c.fail(msgResultTooLarge)
+					return
+				}
 			}
 			if !o.alpha && len(it.text) > 0 {
 				if it.weight, ok = parseFloat(it.text); !ok {
@@ -117,17 +125,21 @@ func (o *sorting) less(a, b *item) bool {
 	return cmp < 0 != o.desc && cmp != 0
 }
 
-// items returns the elements of a list, set or sorted set.
-func (c *conn) items(tx *db.Tx, key []byte) (items []item, kind db.Kind, err error) {
+// items returns the elements of a list, set or sorted set, until they exceed the allowance.
+func (c *conn) items(tx *db.Tx, key []byte, left *allowance) (items []item, kind db.Kind, err error) {
+	add := func(name []byte) bool {
+		items = append(items, item{name: name})
+		return left.take(name)
+	}
 	kind = tx.Kind(key)
 	switch kind {
 	case db.None:
 	case db.List:
-		err = tx.Range(key, 0, -1, func(v db.Value) bool { items = append(items, item{name: v.Text()}); return true })
+		err = tx.Range(key, 0, -1, func(v db.Value) bool { return add(v.Text()) })
 	case db.Set:
-		err = tx.Each(kind, key, db.Bound{}, db.Bound{}, false, func(m []byte, _ db.Value) bool { items = append(items, item{name: m}); return true })
+		err = tx.Each(kind, key, db.Bound{}, db.Bound{}, false, func(m []byte, _ db.Value) bool { return add(m) })
 	case db.ZSet:
-		err = tx.ZRanks(key, 0, -1, false, func(m []byte, _ db.Score) bool { items = append(items, item{name: m}); return true })
+		err = tx.ZRanks(key, 0, -1, false, func(m []byte, _ db.Score) bool { return add(m) })
 	default:
 		err = db.ErrType
 	}
@@ -165,10 +177,13 @@ func (c *conn) sorted(tx *db.Tx, o sorting, items []item) {
 	if len(o.get) == 0 {
 		o.get = [][]byte{[]byte("#")}
 	}
-	out := make([][]byte, 0, len(items)*len(o.get))
+	out, left := make([][]byte, 0, len(items)), c.resultAllowance()
 	for _, it := range items {
 		for _, g := range o.get {
-			out = append(out, lookUp(tx, g, it.name))
+			if out = append(out, lookUp(tx, g, it.name)); !left.take(out[len(out)-1]) {
+				c.fail(msgResultTooLarge)
+				return
+			}
 		}
 	}
 	if o.store != nil {
