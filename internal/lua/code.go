@@ -61,11 +61,14 @@ type Chunk struct {
 	name    string
 	main    *prototype
 	lenient bool
-	// A chunk that a script has compiled is private to its state, and counts against its limit.
+	// A private chunk belongs to one state, and counts against its limit.
 	private bool
 	bytes   int
 	mark    uint32
 }
+
+// Size returns about how many bytes the code takes.
+func (c *Chunk) Size() int { return c.bytes }
 
 // prototype is the code of a function.
 type prototype struct {

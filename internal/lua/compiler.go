@@ -7,14 +7,17 @@ import (
 
 // Compile translates source code, using at most memoryLimit bytes. Messages show a name that begins
 // with @ without that character. The error is a *SyntaxError, ErrMemory or ErrInternal.
+//
+// Unlike loadstring, it accepts a line break before the arguments of a call, and takes decimal
+// escapes modulo 256. Stored code may rely on that.
 func Compile(source, name string, memoryLimit int) (*Chunk, error) {
-	return compileWithin(source, &Chunk{name: name}, memoryLimit)
+	return compileWithin(source, &Chunk{name: name, lenient: true}, memoryLimit)
 }
 
-// CompileLenient is Compile, but accepts a line break before the arguments of a call, and takes
-// decimal escapes modulo 256. Stored code may rely on that.
-func CompileLenient(source, name string, memoryLimit int) (*Chunk, error) {
-	return compileWithin(source, &Chunk{name: name, lenient: true}, memoryLimit)
+// CompilePrivate is Compile for a chunk that only one state may load. It counts against that
+// state's limit for as long as one of its functions is reachable.
+func CompilePrivate(source, name string, memoryLimit int) (*Chunk, error) {
+	return compileWithin(source, &Chunk{name: name, lenient: true, private: true}, memoryLimit)
 }
 
 func compileWithin(source string, chunk *Chunk, memoryLimit int) (_ *Chunk, err error) {
@@ -51,6 +54,7 @@ func compile(source string, chunk *Chunk, charge func(bytes int)) (_ *Chunk, err
 		chunk.bytes += bytes
 	}
 	chunk.main = compileFunction(p.parseChunk(), chunk, &p.lexer, 0)
+	chunk.bytes -= p.tokens * treeBytes
 	return chunk, nil
 }
 

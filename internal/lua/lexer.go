@@ -21,8 +21,8 @@ const (
 	tokenEnd    = "<eof>"
 )
 
-// tokenBytes is what a token may cost in the tree and in the code made of it.
-const tokenBytes = 192
+// What a token may cost in the tree, and in the code made of that.
+const treeBytes, codeBytes = 128, 64
 
 // SyntaxError says why a text is not a valid chunk.
 type SyntaxError struct{ message string }
@@ -35,6 +35,7 @@ type lexer struct {
 	name    string
 	pos     int
 	line    int
+	tokens  int
 	lenient bool
 	charge  func(bytes int)
 }
@@ -90,7 +91,8 @@ func (l *lexer) skipNewline() {
 }
 
 func (l *lexer) scan() token {
-	l.charge(tokenBytes)
+	l.charge(treeBytes + codeBytes)
+	l.tokens++
 	l.skipBlanks()
 	t := l.scanToken()
 	t.line = l.line

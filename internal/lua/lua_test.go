@@ -127,6 +127,8 @@ func TestMemoryIsBounded(t *testing.T) {
 		"for i = 1, 1e9 do t[i] = coroutine.wrap(function(x) coroutine.yield() end) t[i](s .. i) end",
 		"for i = 1, 1e9 do t[i] = loadstring(('x = 1 '):rep(1000)) end",
 		"loadstring(('x = 1 '):rep(1e5))",
+		"loadstring(('do '):rep(3000) .. ('goto x '):rep(900) .. ('end '):rep(3000) .. '::x::')",
+		"for i = 1, 20 do t[i] = loadstring('return [[' .. s .. ']]') end",
 		"load(function() return s end)",
 		"local function f(...) f(1, ...) end f()",
 		"local function f(x) f(s .. 1) end f()",

@@ -98,6 +98,7 @@ func (p *parser) countJump() {
 
 func (p *parser) addGoto(name string, st *statement) {
 	if st.label = p.scope.labels[name]; st.label == nil {
+		p.charge(4 * pointerBytes) // in each block that it leaves
 		p.scope.gotos = append(p.scope.gotos, pendingGoto{name, st, p.scope.active})
 	}
 }

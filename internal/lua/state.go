@@ -153,6 +153,9 @@ func (s *State) interrupted() {
 
 // Load returns the main function of a chunk.
 func (s *State) Load(c *Chunk) Value {
+	if c.private {
+		s.charge(c.bytes)
+	}
 	s.charge(functionBytes)
 	return Value{ref: &function{object: s.newObject(), proto: c.main}}
 }

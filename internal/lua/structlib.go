@@ -65,7 +65,7 @@ func (l *layout) next() (letter byte, size int) {
 				l.s.Errorf("integral size %d is larger than limit of %d", size, maxIntegerSize)
 			}
 			return letter, size
-		case '<', '>':
+		case '<', '>', '=', '@':
 			l.bigEndian = letter == '>'
 		case '!':
 			if l.alignment = l.number(maxAlignment); l.alignment == 0 || l.alignment&(l.alignment-1) != 0 {

@@ -215,7 +215,7 @@ func (s *Server) keep(user, name string, o opened) {
 				c.db = &o
 			}
 		}
-		old.leave()
+		s.l.release(old)
 	}
 	s.dbs[key] = &o
 }
@@ -269,7 +269,7 @@ func (s *Server) drop(key string, o *opened) {
 		}
 	}
 	delete(s.dbs, key)
-	o.leave()
+	s.l.release(o)
 }
 
 // ReleaseUnused lets go of the databases that no connected client uses, so that they can

@@ -1,6 +1,10 @@
 package resp
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/atollstore/atoll/internal/lua"
+)
 
 // Replies stop growing where their connection would end.
 func TestRepliesHaveAnEnd(t *testing.T) {
@@ -8,6 +12,7 @@ func TestRepliesHaveAnEnd(t *testing.T) {
 	for name, reply := range map[string]func(*conn){
 		"bytes": func(c *conn) { c.bulk([]byte("x")) },
 		"text":  func(c *conn) { c.text("x") },
+		"Lua":   func(c *conn) { (&luaWriter{c: c}).value(lua.Int(1), 0) },
 	} {
 		c := &conn{out: full}
 		if reply(c); len(c.out) != len(full) {

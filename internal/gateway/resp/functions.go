@@ -2,6 +2,7 @@ package resp
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -26,6 +27,7 @@ type libraries struct {
 type library struct {
 	name, text string
 	functions  []*function
+	broken     error      // why a stored library has no functions
 	callbacks  *lua.Table // has those of the functions, for the machine to count them
 }
 
@@ -57,7 +59,10 @@ func (r *scripts) libraries(c *conn, tx *db.Tx) (*libraries, error) {
 	for _, name := range slices.Sorted(maps.Keys(texts)) {
 		l, err := m.read(c, tx, texts[name], all.list)
 		if err != nil {
-			return nil, fmt.Errorf("library %s: %w", name, err)
+			if err = fmt.Errorf("library %s: %w", name, err); errors.As(err, new(stopped)) {
+				return nil, err
+			}
+			l = &library{name: name, text: texts[name], broken: err} // which can still be listed, dumped and replaced
 		}
 		all.add(l)
 	}
@@ -66,6 +71,9 @@ func (r *scripts) libraries(c *conn, tx *db.Tx) (*libraries, error) {
 	}
 	return all, nil
 }
+
+// stopped is the error of a library that was stopped while it was read, and may load another time.
+type stopped struct{ error }
 
 func (all *libraries) add(l *library) {
 	all.list = append(all.list, l)
@@ -105,7 +113,7 @@ func (m *machine) read(c *conn, tx *db.Tx, text string, others []*library) (*lib
 	if !named(lib.name) {
 		return nil, fmt.Errorf("Library names can only contain letters, numbers, or underscores(_) and must be at least one character long")
 	}
-	chunk, err := lua.CompileLenient("\n"+code, "@user_function", scriptMemory)
+	chunk, err := lua.CompilePrivate("\n"+code, "@user_function", scriptMemory)
 	if err != nil {
 		return nil, fmt.Errorf("Error compiling function: %w", err)
 	}
@@ -113,12 +121,17 @@ func (m *machine) read(c *conn, tx *db.Tx, text string, others []*library) (*lib
 		kept := s.NewTable(len(others)+1, 0)
 		lib.callbacks = s.NewTable(0, 0)
 		for i, l := range append(slices.Clip(others), lib) {
-			s.Set(kept, lua.Int(i+1), l.callbacks.Value())
+			if l.broken == nil {
+				s.Set(kept, lua.Int(i+1), l.callbacks.Value())
+			}
 		}
 		s.SetField(s.Registry, "libraries", kept.Value())
 		s.Globals = m.loaderGlobals
 		s.Call(s.Load(chunk))
 	})
+	if err != nil {
+		return nil, stopped{err}
+	}
 	if raised != nil {
 		err = fmt.Errorf("Error registering functions: %s", errorText(raised))
 	}
@@ -205,6 +218,10 @@ func (c *conn) callFunction(tx *db.Tx, a [][]byte) {
 	}
 	f := libs.byName[strings.ToLower(string(a[1]))]
 	if f == nil {
+		if i := slices.IndexFunc(libs.list, func(l *library) bool { return l.broken != nil }); i >= 0 {
+			c.fail("ERR Function not found; " + libs.list[i].broken.Error())
+			return
+		}
 		c.fail("ERR Function not found")
 		return
 	}

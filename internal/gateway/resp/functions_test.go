@@ -85,6 +85,7 @@ func TestStoredLibraryBeyondLua51(t *testing.T) {
 		err = d.Update(t.Context(), func(tx *db.Tx) error {
 			tx.SetLibrary("old", `#!lua name=old
 				local text = '\321';;
+				redis.log('loaded')
 				redis.register_function
 				('odd', function()
 					for i = 1, 5 do
@@ -95,6 +96,7 @@ func TestStoredLibraryBeyondLua51(t *testing.T) {
 					end
 					return {text, select('#', unpack({}, 1, 10000))}
 				end)`)
+			tx.SetLibrary("broken", "#!lua name=broken\nlocal text = ('%s'):format(true)")
 			return nil
 		})
 	}
@@ -102,7 +104,17 @@ func TestStoredLibraryBeyondLua51(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.put("db0", d)
-	dial(t, addr).want("[A135 :10000]", "FCALL", "odd", "0")
+	c := dial(t, addr)
+	c.want("[A135 :10000]", "FCALL", "odd", "0")
+
+	// One that does not load leaves the others alone, and can be read and replaced.
+	c.send("FCALL", "other", "0")
+	c.wantNext("-ERR Function not found; library broken: ")
+	if list := c.do("FUNCTION", "LIST", "WITHCODE"); !strings.Contains(list, "format(true)") {
+		t.Error(list)
+	}
+	c.want("broken", "FUNCTION", "LOAD", "REPLACE", "#!lua name=broken\nredis.register_function('other', function() return 1 end)")
+	c.want(":1", "FCALL", "other", "0")
 }
 
 // Libraries belong to their database: they outlive the machine that runs them, come back from

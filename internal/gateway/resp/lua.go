@@ -134,6 +134,9 @@ func (w *luaWriter) line(v lua.Value) (string, bool) {
 
 func (w *luaWriter) value(v lua.Value, depth int) {
 	c := w.c
+	if c.flooded() { // by the scripts of a transaction together
+		return
+	}
 	text, isText := v.AsString()
 	if w.reserve(len(text)); isText {
 		c.text(text)

@@ -57,11 +57,6 @@ func protectedCall(s *lua.State) int {
 	return n + s.Return(text) // as Redis does
 }
 
-const (
-	logWarning     = 3
-	replicateToAll = 3
-)
-
 // withConstants returns a table redis that has some functions.
 func withConstants(s *lua.State, functions []lua.Entry) *lua.Table {
 	t := s.Register(s.NewTable(0, 0), functions)
@@ -87,7 +82,7 @@ func (m *machine) library() []lua.Entry {
 		{Name: "log", Function: m.log},
 		{Name: "setresp", Function: m.setProtocol},
 		{Name: "acl_check_cmd", Function: m.mayRun},
-		{Name: "set_repl", Function: setReplication},
+		{Name: "set_repl", Function: func(*lua.State) int { return 0 }},
 		{Name: "replicate_commands", Function: func(s *lua.State) int { return s.Return(lua.Bool(true)) }},
 		{Name: "breakpoint", Function: func(s *lua.State) int { return s.Return(lua.Bool(false)) }},
 		{Name: "debug", Function: func(*lua.State) int { return 0 }},
@@ -136,12 +131,8 @@ func integerArg(s *lua.State, i int) int64 {
 	return lua.Truncate(f)
 }
 
+// log takes any arguments: stored libraries may rely on that.
 func (m *machine) log(s *lua.State) int {
-	require(s, s.ArgCount() >= 2, "redis.log() requires two arguments or more.")
-	_, isNumber := s.Arg(1).ToNumber()
-	require(s, isNumber, "First argument must be a number (log level).")
-	level := integerArg(s, 1)
-	require(s, 0 <= level && level <= logWarning, "Invalid debug level.")
 	text, _ := s.Arg(2).ToString()
 	m.server.log.Debug("script logged", "text", lua.Excerpt(text))
 	return 0
@@ -152,13 +143,6 @@ func (m *machine) setProtocol(s *lua.State) int {
 	version := integerArg(s, 1)
 	require(s, version == 2 || version == 3, "RESP version must be 2 or 3.")
 	m.run.client.proto = int(version)
-	return 0
-}
-
-// setReplication only checks its argument: every write is replicated.
-func setReplication(s *lua.State) int {
-	require(s, s.ArgCount() == 1, "redis.set_repl() requires two arguments.")
-	require(s, integerArg(s, 1)&^replicateToAll == 0, "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.")
 	return 0
 }
 
@@ -246,7 +230,9 @@ func (m *machine) command(s *lua.State) lua.Value {
 	case cmd.flags&write != 0 && r.readOnly:
 		return luaError(s, "ERR Write commands are not allowed from read-only scripts.")
 	case cmd.name == "publish" || cmd.name == "spublish": // the message waits for the script's end
-		s.Retain(int(sizeOf(a)) + messageBytes)
+		size := int(sizeOf(a)) + messageBytes
+		s.Retain(size)
+		m.server.l.jobs.current.messageBytes += size
 	}
 	c := r.client
 	c.out, c.cut, c.last = c.out[:0], false, cmd.name
@@ -259,7 +245,9 @@ func (m *machine) command(s *lua.State) lua.Value {
 		r.countRecords(s)
 	}
 	if c.cut {
-		c.out = nil
+		if c.out = nil; cmd.flags&write != 0 { // such as LPOP, whose elements would be lost
+			s.Abort(lua.ErrMemory)
+		}
 		return luaError(s, "ERR the reply is too large")
 	}
 	s.Hold(len(c.out))

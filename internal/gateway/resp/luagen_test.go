@@ -132,7 +132,7 @@ bit.tobit:n bit.bnot:n bit.band:nnn bit.bor:nn bit.bxor:nn bit.lshift:nn bit.rsh
 cjson.encode:v cjson.decode:s cjson.new().encode_sparse_array:vii cjson.new().encode_max_depth:i cjson.new().decode_max_depth:i
 cjson.new().encode_number_precision:i cjson.new().encode_keep_buffer:v cjson.new().encode_invalid_numbers:v cjson.new().decode_invalid_numbers:v
 cmsgpack.pack:vv cmsgpack.unpack:s cmsgpack.unpack_one:si cmsgpack.unpack_limit:sii struct.pack:sn struct.unpack:ssi struct.size:s
-redis.sha1hex:s redis.error_reply:s redis.status_reply:s redis.setresp:i redis.set_repl:i redis.log:is`
+redis.sha1hex:s redis.error_reply:s redis.status_reply:s redis.setresp:i`
 
 func (g *luaGenerator) list() string {
 	return "{" + g.several(0, 6, ", ", []func() string{g.small, g.text, g.scalar}[g.IntN(3)]) + "}"

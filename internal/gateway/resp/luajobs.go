@@ -20,6 +20,11 @@ const (
 	laterSlice = time.Millisecond
 	jobTick    = 2 * time.Millisecond // how often a script looks at the time
 
+	maxPausedJobs = 64 // of one user
+	// maxStretch is how many times its time limit a script may take with its pauses. By default that
+	// is less than syncLimit, after which those who wait for its database give up.
+	maxStretch = 4
+
 	messageBytes = 96 // what a waiting message takes beside its texts
 )
 
@@ -27,6 +32,7 @@ const (
 type jobs struct {
 	current  *job
 	paused   []*job // in the order of their next slices
+	lastUser string // who had the last slice
 	idle     *coroutine
 	draining bool // jobs are stopped instead of paused
 
@@ -35,13 +41,14 @@ type jobs struct {
 }
 
 type job struct {
-	c         *conn
-	coroutine *coroutine
-	script    *scriptRun // the last one that it has started
-	sliceEnd  time.Time
-	out       []byte    // its reply, or the connection's other replies while it runs
-	messages  []message // wait for its end, since it may be taken back
-	sources   [2]*db.DB // that the messages may tell of
+	c            *conn
+	coroutine    *coroutine
+	script       *scriptRun // the last one that it has started
+	sliceEnd     time.Time
+	out          []byte    // its reply, or the connection's other replies while it runs
+	messages     []message // wait for its end, since it may be taken back
+	messageBytes int       // of those that scripts have published
+	sources      [2]*db.DB // that the messages may tell of
 
 	// While it is paused.
 	turns    []heldTurn // the first is loop.at
@@ -98,6 +105,27 @@ func (js *jobs) sliceOver() bool { return js.current != nil && time.Now().After(
 // pause returns to the loop from the current job, until its next slice.
 func (js *jobs) pause() { js.current.coroutine.yield(struct{}{}) }
 
+func (js *jobs) pausedOf(user string) (n int) {
+	for _, j := range js.paused {
+		if j.c.user == user {
+			n++
+		}
+	}
+	return n
+}
+
+// takeNext removes the job that gets the next slice: one that is to stop, so that its memory is
+// freed; or else the one that has waited longest, of another user than the last if possible.
+func (js *jobs) takeNext() *job {
+	i := slices.IndexFunc(js.paused, func(j *job) bool { return j.script.stop != nil })
+	if i < 0 {
+		i = max(slices.IndexFunc(js.paused, func(j *job) bool { return j.c.user != js.lastUser }), 0)
+	}
+	j := js.paused[i]
+	js.paused, js.lastUser = slices.Delete(js.paused, i, i+1), j.c.user
+	return j
+}
+
 // holds reports whether a paused job has the turn of a database.
 func (js *jobs) holds(d *db.DB) bool {
 	for _, j := range js.paused {
@@ -110,7 +138,24 @@ func (js *jobs) holds(d *db.DB) bool {
 
 // mayEnter reports whether the loop may call enter. It must not wait for a turn while a job is
 // paused: whoever has that turn may be waiting for the job's.
-func (l *loop) mayEnter(d *db.DB) bool { return len(l.jobs.paused) == 0 || l.tryTurn(d) != nil }
+func (l *loop) mayEnter(d *db.DB) bool {
+	const tries = 20 // of a millisecond each
+	for range tries {
+		if len(l.jobs.paused) == 0 || l.tryTurn(d) != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// release lets go of a database. That may close it, which waits for a paused job that has its turn.
+func (l *loop) release(o *opened) {
+	if len(l.jobs.paused) > 0 {
+		l.wg.Go(o.leave)
+	} else {
+		o.leave()
+	}
+}
 
 // runJob runs body with the turns that the loop has, and after that then, which may be nil. If body
 // pauses, runJob returns early with the connection away. The request's arguments are invalid then.
@@ -211,14 +256,13 @@ func (j *job) setAside() {
 	l.jobs.paused = append(l.jobs.paused, j)
 }
 
-// resumeJob gives a slice to the job that has waited longest.
+// resumeJob gives a slice to a paused job.
 func (l *loop) resumeJob() {
 	if len(l.jobs.paused) == 0 {
 		return
 	}
 	l.leave()
-	j := l.jobs.paused[0]
-	l.jobs.paused = slices.Delete(l.jobs.paused, 0, 1)
+	j := l.jobs.takeNext()
 	for i, h := range j.turns {
 		if h.db == l.s.empty {
 			j.turns[i].tx = h.db.Enter()

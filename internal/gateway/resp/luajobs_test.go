@@ -81,9 +81,7 @@ func TestScriptHoldsOnlyItsDatabase(t *testing.T) {
 			same.send("GET", "k")
 			other.want("+OK", "SELECT", "1")
 			other.want(":1", "EVAL", "return redis.call('incr', 'n')", "0")
-			if info := other.do("INFO", "keyspace"); !strings.Contains(info, "db1:keys=1") {
-				t.Error(info)
-			}
+			awaitCondition(t, "INFO", func() bool { return strings.Contains(other.do("INFO", "keyspace"), "db1:keys=1") })
 			other.send(x.wrong, "KILL")
 			other.wantNext("-BUSY")
 			other.want("+OK", x.kill, "KILL")
@@ -156,6 +154,16 @@ func TestScriptOnMissingDatabase(t *testing.T) {
 	other.want("theirs", "EVAL_RO", "return ARGV[1]", "0", "theirs")
 	other.want("[subscribe go :1]", "SUBSCRIBE", "go")
 	runner.wantNext("mine")
+}
+
+func TestLongScriptsOfAUserAreLimited(t *testing.T) {
+	const limit = 64
+	addr, s := patientServer(t, resp.Options{})
+	for range limit {
+		dial(t, addr).send("EVAL_RO", "while true do end", "0")
+	}
+	awaitCondition(t, "the scripts", func() bool { return s.server.PausedJobs() == limit })
+	dial(t, addr).want("-TRYAGAIN the database is busy", "EVAL_RO", "while true do end", "0")
 }
 
 func TestShutdownStopsScripts(t *testing.T) {

@@ -47,6 +47,7 @@ type scriptRun struct {
 
 	client   *conn // runs its commands; nil between scripts
 	started  time.Time
+	paused   time.Duration
 	limit    time.Duration
 	pausable bool  // it no longer needs the request, which lies in the loop's buffer
 	stop     error // why it is to stop after its pause
@@ -125,7 +126,12 @@ func (m *machine) protected(c *conn, run scriptRun, body func(s *lua.State)) (ra
 	}
 	s.Random = random
 
-	err = s.Run(func() { body(s) })
+	err = s.Run(func() {
+		if j := c.l.jobs.current; j != nil && run.loading == nil {
+			s.Retain(j.messageBytes) // of the scripts before it in a transaction
+		}
+		body(s)
+	})
 	if s.Random != random {
 		r.random[c.user] = s.Random
 	}
@@ -191,12 +197,17 @@ func (m *machine) interrupted() error {
 		if jobs.draining {
 			return atoll.ErrClosed
 		}
+		if jobs.pausedOf(run.client.user) >= maxPausedJobs {
+			return atoll.ErrBusy
+		}
+		before := time.Now()
 		jobs.pause()
+		run.paused += time.Since(before)
 	}
-	switch {
+	switch elapsed := time.Since(run.started); {
 	case run.stop != nil:
 		return run.stop
-	case time.Since(run.started) > run.limit:
+	case elapsed-run.paused > run.limit || elapsed > maxStretch*run.limit:
 		return fmt.Errorf("the script ran for more than lua-time-limit (%d ms) and was stopped; nothing of it was done", run.limit.Milliseconds())
 	}
 	jobs.startTick()

@@ -94,9 +94,10 @@ func (r *scripts) load(text []byte) (*script, error) {
 		//lint:ignore ST1005 as Redis says it
 		return nil, fmt.Errorf("Error compiling script (new function): %w", err)
 	}
-	if r.bytes += len(text) * 8; r.bytes > scriptsMemory {
+	size := len(text) + s.chunk.Size()
+	if r.bytes += size; r.bytes > scriptsMemory {
 		clear(r.bySum)
-		r.bytes = len(text) * 8
+		r.bytes = size
 	}
 	r.bySum[sum] = s
 	return s, nil

@@ -199,6 +199,13 @@ func TestScriptDataIsCounted(t *testing.T) {
 		c.wantNext(want)
 	}
 	c.want(":1", "DBSIZE")
+
+	// Messages wait for the end of a transaction, so they count for its later scripts too.
+	c.want("+OK", "MULTI")
+	c.want("+QUEUED", "EVAL", "redis.call('publish', 'c', ('x'):rep(40 * 2^20))", "0")
+	c.want("+QUEUED", "EVAL", ballast, "0")
+	c.send("EXEC")
+	c.wantNext("-EXECABORT the script used more than")
 }
 
 // A script in the manner of a job queue's: it decodes its options, and calls a few commands.
