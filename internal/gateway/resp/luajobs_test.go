@@ -132,6 +132,26 @@ func TestPausedScriptsFinish(t *testing.T) {
 	}
 }
 
+// Neither the reply nor the messages of a script that has paused leave before its writes are durable.
+func TestPausedScriptWaitsForTheDisk(t *testing.T) {
+	s := startScarce(t)
+	runner, listener := dial(t, s.addr), dial(t, s.addr)
+	runner.want("+OK", "CONFIG", "SET", "lua-time-limit", "3600000")
+	runner.want("+OK", "SET", "n", "0")
+	runner.send("EVAL", "redis.call('incr', 'n') "+waitForListener, "0")
+	awaitCondition(t, "the script", func() bool { return strings.HasPrefix(listener.do("FUNCTION", "KILL"), "-BUSY") })
+	s.FailAfter(0)
+	reply := listener.do("SUBSCRIBE", "go")
+	if reply == "[subscribe go :1]" { // unless it was taken back with the messages
+		reply = listener.reply(false)
+	}
+	if !strings.HasPrefix(reply, "-TRYAGAIN") {
+		t.Errorf("the subscriber got %s", reply)
+	}
+	runner.wantNext("-ERR it is not known")
+	dial(t, s.addr).want("0", "GET", "n")
+}
+
 // A script goes on when its client leaves, as in Redis.
 func TestScriptOutlivesItsClient(t *testing.T) {
 	addr, s := patientServer(t, resp.Options{})
