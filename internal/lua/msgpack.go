@@ -33,8 +33,8 @@ func (s *State) openMessagePack() {
 	lib := s.library("cmsgpack", []Entry{
 		{"pack", messagePack},
 		{"unpack", func(s *State) int { return s.unpackMessages(0, 0) }},
-		{"unpack_one", func(s *State) int { return s.unpackMessages(1, s.optionalInt(2, 0)) }},
-		{"unpack_limit", func(s *State) int { return s.unpackMessages(s.intArg(2), s.optionalInt(3, 0)) }},
+		{"unpack_one", func(s *State) int { return s.unpackMessages(1, s.optionalLong(2, 0)) }},
+		{"unpack_limit", func(s *State) int { return s.unpackMessages(s.longArg(2), s.optionalLong(3, 0)) }},
 	})
 	s.SetField(lib, "_NAME", s.String("cmsgpack"))
 	s.SetField(lib, "_VERSION", s.String("lua-cmsgpack 0.4.0"))
@@ -149,10 +149,10 @@ func (t *Table) arrayExtent() (count int, last float64) {
 func (s *State) unpackMessages(limit, offset int) int {
 	data, all := s.stringArg(1), limit == 0 && offset == 0
 	if offset < 0 || limit < 0 {
-		s.Errorf("Invalid request to unpack with offset of %d and limit of %d.", offset, len(data))
+		s.Errorf("Invalid request to unpack with offset of %d and limit of %d.", int32(offset), len(data))
 	}
 	if offset > len(data) {
-		s.Errorf("Start offset %d greater than input length %d.", offset, len(data))
+		s.Errorf("Start offset %d greater than input length %d.", int32(offset), len(data))
 	}
 	u, args := unpacker{s, data[offset:]}, s.ArgCount()
 	if !all {
