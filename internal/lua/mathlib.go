@@ -28,7 +28,9 @@ func (s *State) openMath() {
 		{"sinh", unaryMath(math.Sinh, invalid())}, {"cosh", unaryMath(math.Cosh, invalid())}, {"tanh", unaryMath(math.Tanh, invalid())},
 		{"deg", unaryMath(func(x float64) float64 { return x / radiansPerDegree }, invalid())},
 		{"rad", unaryMath(func(x float64) float64 { return x * radiansPerDegree }, invalid())},
-		{"atan2", binaryMath(math.Atan2)}, {"fmod", binaryMath(math.Mod)}, {"pow", binaryMath(power)},
+		{"atan2", binaryMath(func(x, y float64) float64 { return withNaNOf(math.Atan2(x, y), x, y) })},
+		{"fmod", binaryMath(func(x, y float64) float64 { return withNaNOf(math.Mod(x, y), x, y) })},
+		{"pow", binaryMath(power)},
 		{"frexp", mathFrexp}, {"ldexp", mathLdexp}, {"modf", mathModf}, {"max", mathMax}, {"min", mathMin},
 		{"random", mathRandom}, {"randomseed", mathRandomSeed},
 	})
@@ -55,7 +57,7 @@ func unaryMath(fn func(float64) float64, undefined float64) Native {
 func binaryMath(fn func(x, y float64) float64) Native {
 	return func(s *State) int {
 		y, x := s.numberArg(2), s.numberArg(1)
-		return s.Return(Number(withNaNOf(fn(x, y), x, y)))
+		return s.Return(Number(fn(x, y)))
 	}
 }
 

@@ -220,7 +220,7 @@ func (g *luaGenerator) numbers() string {
 		spelling := luaQuote(g.several(1, 4, "", func() string {
 			return g.pick("0", "1", "9", "17", ".", "e", "E", "-", "+", " ", "0x", "f", "p", "inf", "nan", "inity", "_", "\x00", "99999999999999999999")
 		}))
-		scaled := fmt.Sprintf("%ve%d", g.Float64(), g.IntN(50)-25)
+		scaled := fmt.Sprintf("%.17fe%d", g.Float64(), g.IntN(50)-25)
 		return g.pick(
 			"tonumber("+spelling+")", "tonumber("+spelling+", "+g.word("2 8 16 36")+")", spelling+" + 0",
 			scaled+" .. '', cjson.encode("+scaled+"), redis.call('echo', "+g.pick(scaled, g.number())+")",
