@@ -91,7 +91,6 @@ func (r *scripts) load(text []byte) (*script, error) {
 	}
 	var err error
 	if s.chunk, err = lua.Compile(code, "@user_script", scriptMemory); err != nil {
-		//lint:ignore ST1005 as Redis says it
 		return nil, fmt.Errorf("Error compiling script (new function): %w", err)
 	}
 	size := len(text) + s.chunk.Size()
