@@ -26,6 +26,7 @@ var layers = map[string]int{
 	"internal/value":  2,
 
 	"internal/rbdstream": 2,
+	"internal/rdb":       2,
 	"internal/replay":    2,
 
 	"internal/segment": 3,
@@ -63,6 +64,7 @@ var layers = map[string]int{
 
 	"internal/cli/client": 8,
 	"internal/transfer":   8,
+	"internal/dbtransfer": 8,
 	"internal/attach":     8,
 	".":                   8, // the client for Go
 	"cbd":                 8,
