@@ -24,6 +24,7 @@ import (
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/pki"
 	"github.com/atollstore/atoll/internal/route"
 )
@@ -87,6 +88,9 @@ type Media interface {
 
 	// For mounts.
 	SetMounts(mediaset.MountLister)
+
+	// For imports of Redis's files.
+	ImportDatabase(ctx context.Context, s *mediaset.Stay, load func(*db.DB) error) (*db.DB, error)
 
 	// For MiMei's imports.
 	AnyImportLocked() bool

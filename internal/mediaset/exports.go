@@ -186,5 +186,5 @@ func (v *Set) Importing(m atoll.MediumID, id string) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	o := v.mu.open[m]
-	return id != "" && o != nil && o.staging != nil && o.staging.ID == id
+	return id != "" && o != nil && o.staging != nil && o.staging.ID == id && !o.staging.database
 }

@@ -48,6 +48,8 @@ type Staging struct {
 	Begin   time.Time
 	Written int64
 	begun   bool // the end has, which it does once; guarded by Set.mu
+
+	database bool // ImportDatabase runs it; its ID is no credential
 }
 
 // PropTemporary is the property of versions that a client makes for itself, to

@@ -72,6 +72,8 @@ type Inside struct {
 	mu     sync.RWMutex                          // held while it is replaced
 	tenant Tenant
 	ended  chan struct{} // closed when this tenant is
+
+	importing bool // only the import may use the tenant (dbimport.go)
 }
 
 // open opens what rec says that vol holds.
@@ -251,6 +253,9 @@ func (i *Inside) replace(ctx context.Context, fn func(context.Context) error) er
 	if i.tenant == nil {
 		return fn(ctx)
 	}
+	if i.importing {
+		return errImporting()
+	}
 	err := i.tenant.Close(ctx)
 	close(i.ended)
 	i.tenant, i.ended = nil, make(chan struct{})
@@ -331,7 +336,7 @@ func newStay(i *Inside, rec catalog.Medium, name string, leave func()) (*Stay, e
 	t, ended := i.current()
 	var err error = moved{fmt.Errorf("it is being replaced or closed: %w", atoll.ErrBusy)}
 	if t != nil {
-		err = t.Err() // a broken one always has one
+		err = cmp.Or(i.refuseDuringImport(), t.Err()) // a broken one always has an error
 	}
 	if err != nil {
 		leave()
@@ -364,6 +369,9 @@ func freeze(ctx context.Context, open []*Handle, fn func(context.Context) error)
 	i := &open[0].Inside
 	i.mu.RLock() // so that it stays the one
 	defer i.mu.RUnlock()
+	if i.importing {
+		return errImporting()
+	}
 	next := func(ctx context.Context) error { return freeze(ctx, open[1:], fn) }
 	if i.tenant == nil {
 		return next(ctx)

@@ -61,6 +61,8 @@ type DB struct {
 	sweeper sync.WaitGroup
 	readers sync.WaitGroup // of the index, who do not have the turn
 	reading sync.Map       // the open *Reader, as keys
+
+	replaying atomic.Bool // changed in a turn
 }
 
 // Mark says how much of a database has to be durable.
@@ -258,7 +260,12 @@ func (db *DB) Update(ctx context.Context, fn func(*Tx) error) error {
 	if err := db.Prepare(); err != nil {
 		return err
 	}
-	return db.run(ctx, func(tx *Tx) error { return tx.whole(func() error { return fn(tx) }) })
+	return db.run(ctx, func(tx *Tx) error {
+		if db.Replaying() {
+			return ErrReplaying
+		}
+		return tx.whole(func() error { return fn(tx) })
+	})
 }
 
 // View runs fn alone on the database, to read. It returns when everything that fn

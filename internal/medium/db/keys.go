@@ -133,7 +133,7 @@ func (tx *Tx) Expire(kind Kind, name []byte, at int64) bool {
 	list := tx.rows(kind, name)
 	for _, r := range list {
 		switch {
-		case at != 0 && at <= tx.now:
+		case at != 0 && tx.Passed(at):
 			tx.drop(r)
 			tx.event('g', "del", r)
 			continue
@@ -205,7 +205,7 @@ func (tx *Tx) Names(kind Kind, low, high Bound, back bool, fn func(name []byte, 
 			continue
 		}
 		if it.val[0]&expires != 0 {
-			if w, err := decodeRow(it.val); err != nil || w.expire <= tx.now {
+			if w, err := decodeRow(it.val); err != nil || tx.Passed(w.expire) {
 				if tx.txn != nil { // others may have prolonged its life in time
 					tx.txn.stale = true
 				}
@@ -257,7 +257,13 @@ func (db *DB) Clear(ctx context.Context) (n int64, err error) {
 	if err := db.Prepare(); err != nil {
 		return 0, err
 	}
-	err = db.run(ctx, func(tx *Tx) (err error) { n, err = tx.Clear(); return err })
+	err = db.run(ctx, func(tx *Tx) (err error) {
+		if db.Replaying() {
+			return ErrReplaying
+		}
+		n, err = tx.Clear()
+		return err
+	})
 	return n, err
 }
 

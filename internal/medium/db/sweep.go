@@ -84,6 +84,9 @@ func (db *DB) sweepDue() bool {
 
 // sweepExpired removes keys whose time has come and plans for the next.
 func (tx *Tx) sweepExpired() {
+	if tx.db.Replaying() {
+		return
+	}
 	var due [][]byte
 	it := tx.walk([]byte{prefixExpiry}, []byte{prefixExpiry + 1}, false)
 	for it.next() {

@@ -267,7 +267,7 @@ func (tx *Tx) findRow(space byte, name []byte, whole bool) *rec {
 			tx.txn.seen[r.key] = seen{kind: r.row.kind, id: r.row.id}
 		}
 	}
-	if r.row.expire != 0 && r.row.expire <= tx.now && r.row.kind != None {
+	if r.row.expire != 0 && tx.Passed(r.row.expire) && r.row.kind != None {
 		return tx.expired(r)
 	}
 	return r

@@ -183,6 +183,9 @@ func (t *Txn) Commit(ctx context.Context) error {
 		if err := t.fits(); err != nil {
 			return err
 		}
+		if t.db.Replaying() {
+			return ErrReplaying
+		}
 		if t.conflict(tx) {
 			return fmt.Errorf("commit: %w", atoll.ErrConflict)
 		}
