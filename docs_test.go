@@ -27,7 +27,7 @@ var formats = []struct{ title, file string }{
 	{"Pebble's files in a volume", "internal/medium/pebblefs/format.go"},
 	{"File systems: the index", "internal/medium/fs/format.go"},
 	{"Databases: the index", "internal/medium/db/format.go"},
-	{"Databases: what DUMP gives", "internal/gateway/resp/dump.go"},
+	{"Databases: Atoll's own payload of DUMP", "internal/gateway/resp/dump.go"},
 	{"MiMei: files named by their contents", "internal/gateway/mimei/mac.go"},
 	{"MiMei: references", "internal/gateway/mimei/refs.go"},
 	{"MiMei: media in the trash", "internal/gateway/mimei/trash.go"},

@@ -42,7 +42,7 @@ func (a *App) dbCommand() *cobra.Command {
 		}
 	})
 	create.Flags().BoolVar(&split, "split", false, "give each data type its own keyspace, as MiMei's clients expect; by default a key has one type, as in Redis")
-	cmd := a.kindCommand(kindDB, create)
+	cmd := a.kindCommand(kindDB, create, a.dbImport(), a.dbExport())
 	cmd.AddCommand(a.dbDiff())
 	return cmd
 }

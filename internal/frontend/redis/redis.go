@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -11,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/dbtransfer"
 	"github.com/atollstore/atoll/internal/frontend"
 	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/listen"
@@ -35,6 +37,7 @@ type Frontend struct {
 	env       *frontend.Env
 	gateway   *resp.Server
 	redisAddr string
+	transfers transfers
 }
 
 var _ frontend.Frontend = (*Frontend)(nil)
@@ -45,11 +48,17 @@ func New(cfg Config) *Frontend { return &Frontend{cfg: cfg} }
 // Addr returns the TCP address for clients, empty for none.
 func (s *Frontend) Addr() string { return s.redisAddr }
 
-// Drain stops long scripts, which would keep their databases from being handed over.
-func (s *Frontend) Drain() { s.gateway.Drain() }
-
 // Close implements frontend.Frontend.
-func (s *Frontend) Close() error { return s.gateway.Close() }
+func (s *Frontend) Close() error {
+	s.transfers.end()
+	return s.gateway.Close()
+}
+
+// Drain implements frontend.Drainer. Imports, exports, followers and long scripts would keep their databases here.
+func (s *Frontend) Drain() {
+	s.transfers.end()
+	s.gateway.Drain()
+}
 
 // Start opens the door for clients of Redis, and serves what the doors of others
 // relay. On loopback clients are root without a password, as NBD's are; beyond it they
@@ -60,13 +69,16 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	if err != nil {
 		return err
 	}
-	o := resp.Options{Open: s.openForRedis, Peers: s.peers, Trusted: catalog.Root, Version: env.Version, MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log}
+	o := resp.Options{Open: s.openForRedis, Replace: s.replace, Peers: s.peers, Trusted: catalog.Root, Version: env.Version,
+		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log}
 	if l != nil && l.Policy.Login {
 		o.Login = s.redisLogin
 	}
 	if s.gateway, err = resp.New(o); err != nil {
 		return err
 	}
+	s.transfers.life, s.transfers.cancel = context.WithCancel(context.Background())
+	env.Route(api.Mount{Path: dbtransfer.Path, Known: http.HandlerFunc(s.serveTransfer)})
 	env.Media.OnWanted(s.gateway.ReleaseUnused)
 	// These fail only if the gateway has been closed already.
 	peers := env.Listen.Peer(ALPN)
@@ -117,21 +129,26 @@ func (s *Frontend) redisLogin(ctx context.Context, user, password string) (resp.
 	return resp.User{Name: who.Name, Admin: who.Root}, err
 }
 
-// openForRedis opens a database for a user. The numbered ones of root are db0 to
+// request is what a user wants with the database of a name. The numbered ones of root are db0 to
 // db15, those of others lie in a directory with the user's name.
-func (s *Frontend) openForRedis(ctx context.Context, user, name string, create bool) (resp.Database, error) {
-	var none resp.Database
+func request(user, name string) route.Request {
 	if user == trusted {
 		user = catalog.Root
 	}
-	path, _, _ := strings.Cut(name, "@")
-	if resp.Numbered(path) && user != catalog.Root {
-		path, name = user+"/"+path, user+"/"+name
+	if path, _, _ := strings.Cut(name, "@"); resp.Numbered(path) && user != catalog.Root {
+		name = user + "/" + name
 	}
-	r := route.Request{Credential: auth.LoggedIn(user), Action: route.ActionFor(name), Kind: catalog.KindDB, Name: name, Follows: true}
+	return route.Request{Credential: auth.LoggedIn(user), Action: route.ActionFor(name), Kind: catalog.KindDB, Name: name}
+}
+
+// openForRedis opens a database for a user.
+func (s *Frontend) openForRedis(ctx context.Context, user, name string, create bool) (resp.Database, error) {
+	var none resp.Database
+	r := request(user, name)
+	r.Follows = true
 	local, remote, err := s.env.Router.Open(ctx, r)
-	if create && errors.Is(err, atoll.ErrNotExist) && path == name {
-		if err = s.create(ctx, r.Credential, name); err == nil || errors.Is(err, atoll.ErrExist) {
+	if create && errors.Is(err, atoll.ErrNotExist) && !strings.Contains(name, "@") {
+		if err = s.create(ctx, r.Credential, r.Name); err == nil || errors.Is(err, atoll.ErrExist) {
 			local, remote, err = s.env.Router.Open(ctx, r)
 		}
 	}

@@ -795,7 +795,7 @@ func (c *conn) info(_ *db.Tx, a [][]byte) {
 		{"memory", fmt.Sprintf("used_memory:%d\r\nused_memory_human:%.2fM\r\nused_memory_rss:%d\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n", m.HeapAlloc, float64(m.HeapAlloc)/(1<<20), m.Sys)},
 		{"persistence", "loading:0\r\nasync_loading:0\r\nrdb_changes_since_last_save:" + strconv.FormatUint(c.changes(), 10) + "\r\nrdb_bgsave_in_progress:0\r\nrdb_last_bgsave_status:ok\r\naof_enabled:1\r\naof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0\r\naof_last_write_status:ok\r\n"},
 		{"stats", fmt.Sprintf("total_connections_received:%d\r\ntotal_commands_processed:%d\r\npubsub_channels:%d\r\npubsub_patterns:%d\r\n", s.total.Load(), s.done, len(s.hub(c.user).channels), len(s.hub(c.user).patterns))},
-		{"replication", "role:master\r\nconnected_slaves:0\r\nmaster_repl_offset:0\r\n"},
+		{"replication", c.replicationInfo()},
 		{"cluster", "cluster_enabled:0\r\n"},
 		{"keyspace", c.keyspaceInfo()},
 	}

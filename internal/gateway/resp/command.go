@@ -196,6 +196,8 @@ type opened struct {
 	Database
 	used  time.Time
 	fresh bool // of a database that is not there: looked for just now
+
+	replays bool // it is opened for a replay
 }
 
 // idleAfter is how long an opened database that nobody uses is held.
@@ -297,7 +299,7 @@ func (c *conn) use(need flags, again func(), a [][]byte) bool {
 	}
 	if o := c.db; o != nil && (o.DB != s.empty || o.fresh && !create) {
 		o.fresh = false
-		if need&write != 0 && !o.Writer {
+		if need&write != 0 && !o.writable() {
 			c.readOnly()
 			return false
 		}
@@ -390,7 +392,9 @@ func (c *conn) await(name string, create bool, again func(), fail func(error)) {
 }
 
 func (c *conn) readOnly() {
-	if c.db.DB.ReadOnly() {
+	if c.db.DB.Replaying() {
+		c.err(db.ErrReplaying)
+	} else if c.db.DB.ReadOnly() {
 		c.err(atoll.ErrReadOnly)
 	} else {
 		c.err(atoll.ErrDenied)
@@ -400,6 +404,9 @@ func (c *conn) readOnly() {
 // open opens a database outside of the loop. One of a number that does not exist is
 // an empty one to readers.
 func (s *Server) open(user, name string, create bool) (opened, error) {
+	if isReplay(user) {
+		return s.openReplayed(user, name)
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), syncLimit)
 	defer cancel()
 	create = create && Numbered(name)
@@ -430,5 +437,5 @@ func number(s string) int {
 
 // unsupported lists what Redis has and we have not, to say so.
 const unsupported = " pfdebug pfselftest " +
-	"cluster asking readonly readwrite migrate restore-asking replicaof slaveof psync sync replconf role failover " +
+	"cluster asking readonly readwrite restore-asking psync failover " +
 	"module swapdb monitor bgrewriteaof "

@@ -81,6 +81,8 @@ type conn struct {
 	mute    muting
 	long    transfer
 	mem     memory
+
+	snapshotOnly bool // SYNC is to send no more than a snapshot
 }
 
 // ready is called when something happened to the socket.

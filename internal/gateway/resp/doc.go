@@ -40,5 +40,5 @@
 //
 // # What it does not do
 //
-// Clusters and replication; these answer with an error that says so.
+// Clusters, and feeding replicas; these answer with an error that says so.
 package resp

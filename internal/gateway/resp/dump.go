@@ -11,8 +11,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-// What DUMP gives and RESTORE takes. It is our own format: Redis's depends on how
-// it keeps things in memory.
+// Our own payload, which keeps the types of MiMei's values and exact integer scores. COPY and MOVE
+// use it, DUMP gives it in split databases, and RESTORE takes it beside Redis's (rdbload.go).
 //
 //	payload = "ATKV" version:1 kind:1 ints:1 element… crc32c:4
 //	          ints is 1 if scores are integers (of split databases)
@@ -138,11 +138,30 @@ func unpack(split bool, p []byte) (kind db.Kind, put func(tx *db.Tx, key []byte)
 }
 
 func (c *conn) dump(tx *db.Tx, a [][]byte) {
-	if p := pack(tx, c.db.DB.Split(), a[1]); p != nil {
-		c.bulk(p)
-	} else {
+	if !tx.Exists(db.None, a[1]) {
 		c.null()
+	} else if c.db.DB.Split() {
+		c.bulk(pack(tx, true, a[1]))
+	} else if p, err := payloadOf(tx, false, a[1]); err != nil {
+		c.err(err)
+	} else {
+		c.bulk(p)
 	}
+}
+
+// unpackAny reads a payload of either format, and answers if it is refused: put is nil then.
+func (c *conn) unpackAny(tx *db.Tx, p []byte) (kind db.Kind, put func(tx *db.Tx, key []byte)) {
+	if kind, put = unpack(c.db.DB.Split(), p); put != nil {
+		return kind, put
+	}
+	kind, size, put, err := unpackRedis(c.db.DB.Split(), p, maxRequest)
+	if err != nil {
+		c.fail(payloadError(err))
+	} else if more := size - int64(len(p)); more > readSize && !tx.Admit(more) { // the request itself was admitted
+		c.err(atoll.ErrNoSpace)
+		put = nil
+	}
+	return kind, put
 }
 
 func (c *conn) restore(tx *db.Tx, a [][]byte) {
@@ -180,16 +199,15 @@ func (c *conn) restore(tx *db.Tx, a [][]byte) {
 		c.fail("ERR Invalid TTL value, must be >= 0")
 		return
 	}
-	kind, put := unpack(c.db.DB.Split(), a[3])
+	kind, put := c.unpackAny(tx, a[3])
 	if put == nil {
-		c.fail("ERR DUMP payload version or checksum are wrong")
 		return
 	}
 	c.clearFor(tx, kind, a[1])
 	if ttl != 0 && !absolute {
 		ttl = min(ttl, math.MaxInt64-tx.Now()) + tx.Now()
 	}
-	if ttl == 0 || ttl > tx.Now() {
+	if ttl == 0 || !tx.Passed(ttl) {
 		put(tx, a[1])
 		if ttl != 0 {
 			tx.Expire(kind, a[1], ttl)

@@ -178,7 +178,7 @@ func (c *conn) openParts(p plan, again func()) bool {
 			}
 			return false
 		}
-		if x.writes && !x.o.Writer {
+		if x.writes && !x.o.writable() {
 			c.endMulti()
 			c.db = x.o
 			c.readOnly()
@@ -266,7 +266,7 @@ func (l *loop) held(d *db.DB) *db.Tx {
 func (p plan) changed() (changed *part, ok bool) {
 	for i := range p {
 		x := &p[i]
-		if x.need == reads && !(x.flushes && x.o.Writer && x.tx.Keys(db.None) > 0) {
+		if x.need == reads && !(x.flushes && x.o.writable() && x.tx.Keys(db.None) > 0) {
 			continue
 		}
 		if changed == nil {

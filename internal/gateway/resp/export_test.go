@@ -69,3 +69,6 @@ func (s *Server) PausedJobs() int {
 	}
 	return <-n
 }
+
+// Sealed returns a payload of our own format with its checksum.
+func Sealed(body string) string { return string(sealed([]byte(body))) }

@@ -67,7 +67,7 @@ type link struct {
 
 // newLinkSet links a user to the other servers, until the set is stopped or the server closed.
 func (s *Server) newLinkSet(user string) *linkSet {
-	ctx, stop := context.WithCancel(s.life)
+	ctx, stop := context.WithCancel(s.running)
 	set := &linkSet{s: s, user: user, life: ctx, stop: stop, counts: map[topic]int{}, version: 1, links: map[string]*link{},
 		heard: map[string]bool{}, progress: make(chan struct{})}
 	changed := set.match()

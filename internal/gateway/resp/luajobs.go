@@ -312,9 +312,6 @@ func (l *loop) endJobs() {
 	}
 }
 
-// Drain stops long scripts, now and later, so that their databases can be closed. It does not wait.
-func (s *Server) Drain() { s.l.post(s.l.stopJobs) }
-
 // isKill reports whether a request is SCRIPT KILL or FUNCTION KILL.
 func isKill(cmd *command, a [][]byte) bool {
 	return len(a) == 2 && (cmd.name == "script" || cmd.name == "function") && is(a[1], "kill")

@@ -53,6 +53,7 @@ var errorTexts = []struct {
 	{db.ErrOverflow, "ERR increment or decrement would overflow"},
 	{db.ErrIndex, msgIndex},
 	{db.ErrNoKey, msgNoKey},
+	{db.ErrReplaying, "READONLY You can't write against a read only replica."},
 	{atoll.ErrReadOnly, "READONLY You can't write against a version; SELECT the database itself"},
 	{atoll.ErrDenied, "NOPERM this user has no permissions for that"},
 	{atoll.ErrNotExist, "ERR no such database"},

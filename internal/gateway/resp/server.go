@@ -40,6 +40,9 @@ type Options struct {
 	// Open returns a database, or a version of one (name@version), for a user. With
 	// create, one that does not exist is made.
 	Open func(ctx context.Context, user, name string, create bool) (Database, error)
+	// Replace lets load change a database whose primary is this server, all or nothing and with
+	// nobody else on it. It returns the database, which does not move before Leave. Nil refuses REPLICAOF.
+	Replace func(ctx context.Context, user, name string, load func(*db.DB) error) (Database, error)
 	// Login checks a password, and returns whose it is. Nil lets everyone in.
 	Login func(ctx context.Context, user, password string) (User, error)
 	// Trusted is the administrator that clients are when Login is nil; "default" if empty.
@@ -65,8 +68,14 @@ type Server struct {
 	empty    *db.DB // stands for databases that nobody has written to
 	rng      *rand.Rand
 	started  time.Time
-	life     context.Context // ends with Close
-	endLife  context.CancelFunc
+
+	running    context.Context // ends with Close
+	endRunning context.CancelFunc
+
+	life      context.Context // ends with Drain
+	endLife   context.CancelFunc
+	replays   sync.Map // the *db.DB of each replay, by its user
+	followers followers
 
 	nextID atomic.Int64
 	count  atomic.Int64 // clients
@@ -109,6 +118,7 @@ func New(o Options) (*Server, error) {
 		s.o.Trusted = "default"
 	}
 	s.life, s.endLife = context.WithCancel(context.Background())
+	s.running, s.endRunning = context.WithCancel(context.Background())
 	s.links = make(map[string]*linkSet)
 	s.cursors = newCursors()
 	s.scripts = newScripts(s)
@@ -186,7 +196,8 @@ func (s *Server) Close() error {
 		ln.Close()
 	}
 	s.mu.Unlock()
-	s.endLife()
+	s.Drain()
+	s.endRunning()
 	s.l.post(func() { s.l.stop = true })
 	s.l.wg.Wait()
 	s.wg.Wait()
@@ -324,7 +335,7 @@ func (s *Server) serveTLS(tc *tls.Conn, relayed bool) {
 			return
 		}
 		// A peer that reads nothing must not hold up Close.
-		defer context.AfterFunc(s.life, func() { _ = tc.SetWriteDeadline(time.Now().Add(time.Second)) })()
+		defer context.AfterFunc(s.running, func() { _ = tc.SetWriteDeadline(time.Now().Add(time.Second)) })()
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			io.Copy(outer, in)

@@ -95,7 +95,7 @@ func (c *conn) takePart() {
 		}
 		return
 	}
-	if !o.Writer {
+	if !o.writable() {
 		return
 	}
 	if !o.DB.Prepared() && !c.long.prepared {

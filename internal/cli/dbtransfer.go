@@ -1,0 +1,310 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
+	"github.com/atollstore/atoll/internal/dbtransfer"
+	"github.com/atollstore/atoll/internal/rdb"
+)
+
+// transferBuffer is how much of a file is read at once.
+const transferBuffer = 256 << 10
+
+// dbTransferResult is what an import or export tells as JSON.
+type dbTransferResult struct {
+	Name  string `json:"name"`
+	Path  string `json:"path"`
+	Bytes int64  `json:"bytes"`
+	dbtransfer.Result
+}
+
+func (a *App) dbImport() *cobra.Command {
+	var q dbtransfer.Request
+	cmd := &cobra.Command{
+		Use:   "import FILE NAME",
+		Short: "Import Redis's RDB or AOF files into a database; - reads standard input",
+		Long: `Import an RDB file, an append-only file, or an AOF directory (appendonlydir) of
+Redis or Valkey into a database, which is created if it does not exist. The
+import is all or nothing: a damaged file, a full cluster or an interruption
+changes nothing. Meanwhile the database's clients get TRYAGAIN. One import takes
+one of Redis's numbered databases, and all functions.`,
+		Example: "  atoll db import dump.rdb db0\n  atoll db import /var/lib/redis/appendonlydir db3 --db 3\n  zstdcat dump.rdb.zst | atoll db import - todo --overwrite",
+		Args:    exactArgs(2, "a file or directory (or -) and a name"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if q.Name = args[1]; !cmd.Flags().Changed("db") {
+				q.Number = -1
+			} else if q.Number < 0 {
+				return client.Usagef("--db %d: want the number of one of Redis's databases", q.Number)
+			}
+			sources, closeAll, err := a.openRedisFiles(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			defer closeAll()
+			res := dbTransferResult{Name: q.Name, Path: args[0]}
+			err = a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.importDatabase(ctx, c, q, sources, &res) })
+			if err != nil {
+				return err
+			}
+			return a.showDBTransfer(res, "imported from")
+		},
+		ValidArgsFunction: func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+			return nil, cobra.ShellCompDirectiveDefault
+		},
+	}
+	cmd.Flags().Int64Var(&q.Number, "db", 0, "number of the Redis database to import (default: the only one that has data)")
+	cmd.Flags().BoolVar(&q.Overwrite, "overwrite", false, "replace the keys and functions of a database that is not empty")
+	cmd.Flags().BoolVar(&q.Lossy, "lossy", false, "import hash fields without their expiry, and streams without their XADD IDMP ids")
+	return cmd
+}
+
+// openRedisFiles opens a file, or all files of an AOF directory: a rewrite may remove them later.
+func (a *App) openRedisFiles(ctx context.Context, path string) (sources []Source, closeAll func(), err error) {
+	paths := []string{path}
+	if st, err := os.Stat(path); err == nil && st.IsDir() {
+		if paths, err = appendOnlyFiles(path); err != nil {
+			return nil, nil, err
+		}
+	}
+	var closers []func() error
+	closeAll = func() {
+		for _, fn := range closers {
+			_ = fn() // they were only read
+		}
+	}
+	for _, p := range paths {
+		if _, err := os.Stat(p); p != "-" && os.IsNotExist(err) {
+			closeAll()
+			return nil, nil, fmt.Errorf("file %s: %w", p, atoll.ErrNotExist)
+		}
+		src, closeSrc, err := a.OpenSource(ctx, p)
+		if err != nil {
+			closeAll()
+			return nil, nil, err
+		}
+		sources, closers = append(sources, src), append(closers, closeSrc)
+	}
+	return sources, closeAll, nil
+}
+
+// appendOnlyFiles returns the files that the manifest of an AOF directory names.
+func appendOnlyFiles(dir string) ([]string, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, fmt.Errorf("%v: %w", err, atoll.ErrInvalid)
+	}
+	var manifests []string
+	for _, e := range entries {
+		if strings.HasSuffix(e.Name(), ".manifest") && !strings.HasPrefix(e.Name(), "temp-") {
+			manifests = append(manifests, filepath.Join(dir, e.Name()))
+		}
+	}
+	if len(manifests) != 1 {
+		return nil, api.WithHint(fmt.Errorf("directory %s has %s, and an AOF directory has one: %w", dir, count(len(manifests), "manifest"), atoll.ErrInvalid),
+			"name dump.rdb, appendonly.aof or appendonlydir itself")
+	}
+	f, err := os.Open(manifests[0])
+	if err != nil {
+		return nil, fmt.Errorf("%v: %w", err, atoll.ErrInvalid)
+	}
+	defer f.Close()
+	names, err := rdb.Manifest(f)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", manifests[0], err)
+	}
+	for i, name := range names {
+		names[i] = filepath.Join(dir, name)
+	}
+	return names, nil
+}
+
+// errUnknownOutcome marks an import whose server was lost after it had all the data.
+var errUnknownOutcome = errors.New("the import was either committed or rolled back, whole")
+
+// importDatabase imports into a database. If it creates that and fails, it removes it.
+func (a *App) importDatabase(ctx context.Context, c *api.Client, q dbtransfer.Request, sources []Source, res *dbTransferResult) error {
+	conn, err := switchTransfer(ctx, c, q, dbtransfer.ImportProtocol)
+	created := false
+	if errors.Is(err, atoll.ErrNotExist) && !strings.Contains(q.Name, "@") {
+		if _, err = c.Volumes.CreateVolume(ctx, connect.NewRequest(&atollv1.CreateVolumeRequest{Name: q.Name, Kind: kindDB.word})); err != nil {
+			return err
+		}
+		created = true
+		conn, err = switchTransfer(ctx, c, q, dbtransfer.ImportProtocol)
+	}
+	if err == nil {
+		err = a.sendFiles(ctx, conn, sources, res)
+	}
+	if err != nil && created && !errors.Is(err, errUnknownOutcome) && !errors.Is(err, atoll.ErrExist) && !errors.Is(err, atoll.ErrBusy) {
+		err = errors.Join(err, a.undoImport(q.Name)) // with those errors it may hold data
+	}
+	return err
+}
+
+// transferConn is a connection that was switched to an import or export.
+type transferConn struct {
+	*dbtransfer.Conn
+	io.Closer
+}
+
+func switchTransfer(ctx context.Context, c *api.Client, q dbtransfer.Request, protocol string) (transferConn, error) {
+	nc, err := c.Switch(ctx, q.Address(), protocol)
+	if err != nil && api.KindName(err) == "INTERNAL" && strings.HasPrefix(err.Error(), "404") {
+		err = api.WithHint(fmt.Errorf("the server cannot import or export databases: %w", atoll.ErrUnsupported), "upgrade all servers")
+	}
+	return transferConn{dbtransfer.NewConn(nc, 0), nc}, err
+}
+
+// sendFiles sends the files of an import, and listens meanwhile for an early refusal. Once all is
+// sent, an interruption comes too late, and it waits for the outcome.
+func (a *App) sendFiles(ctx context.Context, conn transferConn, sources []Source, res *dbTransferResult) error {
+	var total int64
+	for _, src := range sources {
+		total += max(src.Size, 0)
+	}
+	p := a.NewProgress(sources[0].name, total)
+	defer p.Done()
+	var refused error
+	var listener sync.WaitGroup
+	listener.Go(func() {
+		res.Result, refused = conn.Outcome()
+		_ = conn.Close() // which ends a write that waits
+	})
+	keep := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	sent, err := copyFiles(conn.Conn, sources, p)
+	if res.Bytes = sent; !keep() {
+		err = context.Cause(ctx)
+	}
+	if err == nil {
+		_ = conn.End() // the listener learns of a failure
+		if listener.Wait(); errors.Is(refused, dbtransfer.ErrBroken) {
+			return api.WithHint(fmt.Errorf("%w; %w", refused, errUnknownOutcome), "look at the database, or import again with --overwrite")
+		}
+		return refused
+	}
+	if !errors.Is(err, dbtransfer.ErrBroken) {
+		_ = conn.Close()
+		listener.Wait()
+		return err
+	}
+	listener.Wait()
+	return refused
+}
+
+func copyFiles(conn *dbtransfer.Conn, sources []Source, p *client.Progress) (sent int64, err error) {
+	buffer := make([]byte, transferBuffer)
+	for _, src := range sources {
+		if err := conn.BeginFile(src.name); err != nil {
+			return sent, err
+		}
+		n, err := io.CopyBuffer(conn, progressReader{src.Reader, p}, buffer)
+		if sent += n; err != nil {
+			return sent, fmt.Errorf("%s: %w", src.name, err)
+		}
+	}
+	if sent == 0 && len(sources) == 1 { // as when the program before a pipe has failed
+		return 0, fmt.Errorf("%s is empty: %w", sources[0].name, atoll.ErrInvalid)
+	}
+	return sent, nil
+}
+
+// progressReader counts what is read.
+type progressReader struct {
+	r io.Reader
+	p *client.Progress
+}
+
+// Read implements io.Reader.
+func (r progressReader) Read(b []byte) (int, error) {
+	n, err := r.r.Read(b)
+	r.p.Add(int64(n))
+	return n, err
+}
+
+func (a *App) dbExport() *cobra.Command {
+	var q dbtransfer.Request
+	cmd := &cobra.Command{
+		Use:   "export NAME[@VERSION] FILE",
+		Short: "Export a database to an RDB file; - writes standard output",
+		Long: `Export a database, or a version of one, with its functions to an RDB file that
+Redis 7.0 or later and Valkey load. The export is a point-in-time snapshot, even
+while the database is in use. The file must not exist. It is on stable storage
+when export returns, and is removed if export fails.`,
+		Example: "  atoll db export db0 dump.rdb\n  atoll db export todo@monday - | zstd > monday.rdb.zst",
+		Args:    exactArgs(2, "a name and a file (or -)"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if q.Name = args[0]; q.Number < 0 {
+				return client.Usagef("--db %d: want the number of one of Redis's databases", q.Number)
+			}
+			f, res := FileFlags{Path: args[1]}, dbTransferResult{Name: args[0], Path: args[1]}
+			err := a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+				conn, err := switchTransfer(ctx, c, q, dbtransfer.ExportProtocol)
+				if err != nil {
+					return a.DidYouMean(ctx, c, q.Name, err)
+				}
+				defer conn.Close()
+				return f.noDirectory(a.Write(f, func(w io.Writer) error { return a.receiveFile(ctx, conn, w, &res) }))
+			})
+			if err != nil || f.Path == "-" {
+				return err
+			}
+			return a.showDBTransfer(res, "exported to")
+		},
+	}
+	cmd.Flags().Int64Var(&q.Number, "db", 0, "number of the Redis database that the keys get in the file")
+	return cmd
+}
+
+func (a *App) receiveFile(ctx context.Context, conn transferConn, w io.Writer, res *dbTransferResult) (err error) {
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	p := a.NewProgress(res.Name, 0)
+	defer p.Done()
+	if res.Bytes, err = io.CopyBuffer(w, progressReader{conn, p}, make([]byte, transferBuffer)); err == nil {
+		res.Result, err = conn.Outcome()
+	}
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// showDBTransfer tells what was done, and all that was left out.
+func (a *App) showDBTransfer(res dbTransferResult, verb string) error {
+	if a.Output != "table" {
+		return a.Plain(res)
+	}
+	what := count(int(res.Keys), "key")
+	if res.Libraries == 1 {
+		what += " and 1 library of functions"
+	} else if res.Libraries > 1 {
+		what += fmt.Sprintf(" and %d libraries of functions", res.Libraries)
+	}
+	fmt.Fprintf(a.Out, "%s: %s %s %s, %s\n", res.Name, what, verb, res.Path, a.Size(res.Bytes))
+	if res.ExpiredKeys > 0 {
+		fmt.Fprintf(a.Out, "left out: %s that had expired\n", count(int(res.ExpiredKeys), "key"))
+	}
+	for _, n := range res.SkippedDatabases {
+		fmt.Fprintf(a.Out, "left out: database %d; import it with --db %[1]d\n", n)
+	}
+	if res.LostFieldExpiries > 0 {
+		fmt.Fprintf(a.Out, "left out: the expiry of %s\n", count(int(res.LostFieldExpiries), "hash field"))
+	}
+	if res.LostIdempotenceIDs > 0 {
+		fmt.Fprintf(a.Out, "left out: %s of XADD IDMP\n", count(int(res.LostIdempotenceIDs), "id"))
+	}
+	return nil
+}

@@ -1,0 +1,203 @@
+package resp
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/rdb"
+)
+
+// The items of an RDB value become a key here, for RESTORE and imports.
+
+var errTwice = fmt.Errorf("a member, field or group occurs twice: %w", atoll.ErrCorrupt)
+
+// kindOf returns the kind of key for a type.
+func kindOf(t rdb.Type) db.Kind { return db.Kind(slices.Index(rdbTypes[:], t)) }
+
+// itemBytes returns about how much of a database an item takes.
+func itemBytes(it *rdb.Item) int64 {
+	const perRecord = 24
+	n := len(it.Name) + len(it.Value) + perRecord
+	for _, p := range it.Fields {
+		n += len(p) + 1
+	}
+	return int64(n)
+}
+
+// storable returns why a database cannot hold an item, nil if it can.
+func storable(it *rdb.Item, split bool) error {
+	switch {
+	case it.Kind == rdb.Field && it.Time != 0:
+		return fmt.Errorf("hash field %.200q has an expiry: %w", it.Name, ErrLossy)
+	case it.Kind == rdb.Idempotence:
+		return fmt.Errorf("the stream remembers %d ids for XADD IDMP: %w", it.Number, ErrLossy)
+	case it.Kind == rdb.Member && split:
+		if _, ok := wholeScore(it.Score); !ok {
+			return fmt.Errorf("member %.200q has the score %v, and those of a split database are integers: %w", it.Name, it.Score, atoll.ErrUnsupported)
+		}
+	}
+	return nil
+}
+
+// builder makes a key from the items of its value, which may come over many turns.
+type builder struct {
+	split bool
+	key   []byte
+	kind  db.Kind
+
+	// A pending entry comes before its owner, and belongs to the consumer with the empty name until
+	// then. Entries that XNACK has released stay with that one, as Redis shows them.
+	group, consumer []byte
+	named           bool // the file has a consumer with the empty name
+
+	// Handles for the present turn.
+	stream *db.Entries
+	open   *db.Group
+}
+
+// newTurn forgets what was valid in the last turn only.
+func (b *builder) newTurn() { b.stream, b.open = nil, nil }
+
+// begin starts a key that does not exist.
+func (b *builder) begin(key []byte, kind db.Kind) {
+	b.key, b.kind = append(b.key[:0], key...), kind
+	b.newTurn()
+}
+
+// add stores an item that is storable. It keeps nothing of it.
+func (b *builder) add(tx *db.Tx, it *rdb.Item) (err error) {
+	fresh := true
+	switch {
+	case b.kind == db.Stream:
+		return b.addToStream(tx, it)
+	case it.Kind == rdb.StringPart && it.Number == 0:
+		tx.Set(b.key, db.Raw(it.Value), false)
+	case it.Kind == rdb.StringPart:
+		_, err = tx.Patch(b.key, it.Number, it.Value, "set")
+	case it.Kind == rdb.Element:
+		_, err = tx.Push(b.key, false, db.Raw(it.Value))
+	case it.Kind == rdb.Field:
+		fresh, err = tx.HSet(b.key, it.Name, db.Raw(it.Value))
+	case b.kind == db.Set:
+		fresh, err = tx.SAdd(b.key, it.Name)
+	default:
+		score := db.FloatScore(it.Score)
+		if b.split {
+			score = db.IntScore(int64(it.Score))
+		}
+		var result db.ZResult
+		result, err = tx.ZPut(b.key, it.Name, score, db.ZNew)
+		fresh = result.Added
+	}
+	if err == nil && !fresh {
+		return errTwice
+	}
+	return err
+}
+
+func (b *builder) addToStream(tx *db.Tx, it *rdb.Item) (err error) {
+	if b.stream == nil {
+		if b.stream, err = tx.Entries(b.key, true); err != nil {
+			return err
+		}
+	}
+	switch id := db.StreamID(it.ID); it.Kind {
+	case rdb.Entry:
+		b.stream.Add(id, it.Fields)
+	case rdb.StreamState:
+		b.stream.SetState(db.StreamState{Last: id, Gone: db.StreamID(it.Deleted), Added: it.Number})
+	case rdb.Group:
+		if b.stream.Group(it.Name) != nil {
+			return errTwice
+		}
+		b.group, b.named = append([]byte{}, it.Name...), false
+		b.open = b.stream.NewGroup(b.group, id, it.Number)
+	default:
+		if b.open == nil {
+			b.open = b.stream.Group(b.group)
+		}
+		b.addToGroup(b.open, it)
+	}
+	return nil
+}
+
+func (b *builder) addToGroup(g *db.Group, it *rdb.Item) {
+	nobody := []byte{}
+	switch id := db.StreamID(it.ID); it.Kind {
+	case rdb.Pending:
+		if g.Pending == 0 {
+			g.Keep(&db.Consumer{Name: nobody})
+		}
+		g.Deliver(id, db.Delivery{Consumer: nobody, Time: it.Time, Count: it.Number})
+	case rdb.Consumer:
+		b.consumer, b.named = append(b.consumer[:0], it.Name...), b.named || len(it.Name) == 0
+		m := &db.Consumer{Name: b.consumer, Seen: it.Time}
+		if known := g.Consumer(it.Name); known != nil {
+			m.Pending = known.Pending
+		}
+		g.Keep(m)
+	case rdb.Owned:
+		if d, ok := g.Delivery(id); ok { // else the reader fails at the end of the group
+			d.Consumer = b.consumer
+			g.Deliver(id, d)
+		}
+	case rdb.EndGroup:
+		if m := g.Consumer(nobody); m != nil && m.Pending == 0 && !b.named {
+			g.DropConsumer(m)
+		}
+	}
+}
+
+// unpackRedis checks one of Redis's payloads, and returns a function that makes its value, and
+// how many bytes that takes: up to limit, since a compressed payload can be far smaller.
+func unpackRedis(split bool, p []byte, limit int64) (kind db.Kind, size int64, put func(tx *db.Tx, key []byte), err error) {
+	names, items := make(map[string]bool), 0
+	err = rdb.Payload(p, func(it *rdb.Item) error {
+		switch it.Kind {
+		case rdb.Key:
+			kind = kindOf(it.Type)
+			return nil
+		case rdb.EndKey:
+			return nil
+		case rdb.Member, rdb.Field, rdb.Group:
+			if names[string(it.Name)] {
+				return errTwice
+			}
+			names[string(it.Name)] = true
+		}
+		if items, size = items+1, size+itemBytes(it); size > limit {
+			return fmt.Errorf("the value takes more than %s: %w", atoll.FormatSize(limit), atoll.ErrTooLarge)
+		}
+		return storable(it, split)
+	})
+	if err == nil && items == 0 {
+		err = fmt.Errorf("an empty collection: %w", atoll.ErrCorrupt)
+	}
+	if err != nil {
+		return db.None, 0, nil, err
+	}
+	return kind, size, func(tx *db.Tx, key []byte) {
+		b := builder{split: split}
+		b.begin(key, kind)
+		_ = rdb.Payload(p, func(it *rdb.Item) error { // it has passed above
+			if it.Kind == rdb.Key || it.Kind == rdb.EndKey {
+				return nil
+			}
+			return b.add(tx, it)
+		})
+	}, nil
+}
+
+// payloadError returns the reply to a payload that is refused.
+func payloadError(err error) string {
+	switch {
+	case errors.Is(err, rdb.ErrPayload):
+		return "ERR DUMP payload version or checksum are wrong"
+	case errors.Is(err, atoll.ErrCorrupt):
+		return "ERR Bad data format"
+	}
+	return "ERR Bad data format: " + rdb.Cause(err).Error()
+}

@@ -1,0 +1,151 @@
+package resp
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/rdb"
+)
+
+// Keys become RDB here, for DUMP, MIGRATE, SYNC and exports.
+
+// rdbTypes has the type for each kind of key.
+var rdbTypes = [...]rdb.Type{db.String: rdb.String, db.List: rdb.List, db.Hash: rdb.Hash, db.Set: rdb.Set, db.ZSet: rdb.SortedSet, db.Stream: rdb.Stream}
+
+// Exported says what an export has written.
+type Exported struct {
+	Keys      int64
+	Libraries int64
+}
+
+// Export writes a database as it is now as an RDB file, in which it has the given number. The
+// database cannot close before a write has returned, so abort is called when a write that waits
+// must give up.
+func Export(ctx context.Context, d *db.DB, number int64, out io.Writer, abort func()) (done Exported, err error) {
+	err = d.Snapshot(ctx, func(ctx context.Context, s *db.Snapshot) (err error) {
+		defer context.AfterFunc(ctx, abort)()
+		w := rdb.NewWriter(out)
+		w.Begin()
+		libraries := s.Libraries()
+		for _, name := range slices.Sorted(maps.Keys(libraries)) {
+			w.Library([]byte(libraries[name]))
+		}
+		if done.Keys, err = saveKeys(w, d, s, number); err == nil {
+			err = w.End()
+		}
+		done.Libraries = int64(len(libraries))
+		return err
+	})
+	return done, err
+}
+
+// saveKeys writes all keys of a snapshot as the database with a number.
+func saveKeys(w *rdb.Writer, d *db.DB, s *db.Snapshot, number int64) (keys int64, err error) {
+	err = s.Keys(func(tx *db.Tx, kind db.Kind, name []byte) error {
+		if s.Shared(kind, name) {
+			return fmt.Errorf("key %.200q has values of several types, and Redis allows one: %w", name, atoll.ErrUnsupported)
+		}
+		if keys++; keys == 1 {
+			w.Database(number)
+		}
+		expiry, _ := tx.Expires(kind, name)
+		w.Key(name, rdbTypes[kind], expiry)
+		return saveValue(w, tx, d.Split(), kind, name)
+	})
+	return keys, err
+}
+
+// payloadOf returns Redis's payload for a key that exists.
+func payloadOf(tx *db.Tx, split bool, key []byte) (p []byte, err error) {
+	kind := tx.Kind(key)
+	p = rdb.AppendPayload(nil, rdbTypes[kind], func(w *rdb.Writer) { err = saveValue(w, tx, split, kind, key) })
+	return p, err
+}
+
+// saveValue writes the value of a key of a kind.
+func saveValue(w *rdb.Writer, tx *db.Tx, split bool, kind db.Kind, key []byte) (err error) {
+	switch kind {
+	case db.String:
+		size, _ := tx.Strlen(key)
+		w.Count(size)
+		for at := int64(0); at < size && w.Err() == nil; at += partBytes {
+			w.Raw(tx.Part(key, at, at+partBytes))
+		}
+	case db.Stream:
+		s, _ := tx.Entries(key, false)
+		w.Stream(streamValue(w, s))
+	case db.List:
+		n, _ := tx.Len(kind, key)
+		w.Count(n)
+		err = tx.Range(key, 0, -1, func(v db.Value) bool {
+			w.String(v.Text())
+			return w.Err() == nil
+		})
+	default:
+		err = saveMembers(w, tx, split, kind, key)
+	}
+	if err != nil {
+		return err
+	}
+	return w.Err()
+}
+
+func saveMembers(w *rdb.Writer, tx *db.Tx, split bool, kind db.Kind, key []byte) (refusal error) {
+	n, _ := tx.Len(kind, key)
+	w.Count(n)
+	_ = tx.Each(kind, key, db.Bound{}, db.Bound{}, false, func(name []byte, v db.Value) bool { // the kind is right
+		w.String(name)
+		switch {
+		case kind == db.Hash:
+			w.String(v.Text())
+		case kind == db.ZSet && !split:
+			w.Score(db.ScoreOf(v).Float())
+		case kind == db.ZSet:
+			score := db.ScoreOf(v).Int()
+			if back, ok := wholeScore(float64(score)); !ok || back != score {
+				refusal = fmt.Errorf("key %.200q has the score %d, which Redis would round: %w", key, score, atoll.ErrUnsupported)
+			}
+			w.Score(float64(score))
+		}
+		return refusal == nil && w.Err() == nil
+	})
+	return refusal
+}
+
+// wholeScore returns a score as a split database has it, and whether that is the same number.
+func wholeScore(score float64) (int64, bool) {
+	if score != math.Trunc(score) || score < math.MinInt64 || score >= math.MaxInt64 {
+		return 0, false
+	}
+	return int64(score), true
+}
+
+// streamValue describes a stream to a writer. Its sequences stop when that has failed.
+func streamValue(w *rdb.Writer, s *db.Entries) rdb.StreamValue {
+	state := s.State()
+	v := rdb.StreamValue{Last: rdb.ID(state.Last), Deleted: rdb.ID(state.Gone), Added: state.Added}
+	v.Entries = func(yield func(rdb.ID, [][]byte) bool) {
+		s.Each(db.StreamID{}, db.MaxStreamID(), false, func(id db.StreamID, fields [][]byte) bool {
+			return w.Err() == nil && yield(rdb.ID(id), fields)
+		})
+	}
+	for _, g := range s.Groups() {
+		group := rdb.GroupValue{Name: g.Name, Last: rdb.ID(g.Last), Read: g.Read}
+		for _, m := range g.Consumers() {
+			group.Consumers = append(group.Consumers, rdb.ConsumerValue{Name: m.Name, Seen: m.Seen, Pending: m.Pending})
+		}
+		group.Pending = func(yield func(rdb.Delivery) bool) {
+			g.Deliveries(db.StreamID{}, db.MaxStreamID(), func(id db.StreamID, d db.Delivery) bool {
+				return w.Err() == nil && yield(rdb.Delivery{ID: rdb.ID(id), Consumer: d.Consumer, Time: d.Time, Count: d.Count})
+			})
+		}
+		v.Groups = append(v.Groups, group)
+	}
+	return v
+}
