@@ -185,8 +185,10 @@ func TestDatabaseImportIsAllOrNothing(t *testing.T) {
 	if r := s.importing(randomRDB(t, 100, 100), "db0", "--overwrite"); r.code != 0 {
 		t.Fatal(r.err)
 	}
-	s.kill()
-	s.start()
+	if rounds(0, 1) > 0 {
+		s.kill()
+		s.start()
+	}
 	s.client().Want("100", "DBSIZE")
 	s.atoll("db", "check", "db0")
 }

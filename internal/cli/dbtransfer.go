@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -18,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/dbtransfer"
+	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/rdb"
 )
 
@@ -73,10 +75,10 @@ one of Redis's numbered databases, and all functions.`,
 }
 
 // openRedisFiles opens a file, or all files of an AOF directory: a rewrite may remove them later.
-func (a *App) openRedisFiles(ctx context.Context, path string) (sources []Source, closeAll func(), err error) {
-	paths := []string{path}
-	if st, err := os.Stat(path); err == nil && st.IsDir() {
-		if paths, err = appendOnlyFiles(path); err != nil {
+func (a *App) openRedisFiles(ctx context.Context, name string) (sources []Source, closeAll func(), err error) {
+	paths := []string{name}
+	if st, err := os.Stat(name); err == nil && st.IsDir() {
+		if paths, err = appendOnlyFiles(name); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -143,7 +145,7 @@ func (a *App) importDatabase(ctx context.Context, c *api.Client, q dbtransfer.Re
 		if _, err = c.Volumes.CreateVolume(ctx, connect.NewRequest(&atollv1.CreateVolumeRequest{Name: q.Name, Kind: kindDB.word})); err != nil {
 			return err
 		}
-		created = true
+		created = !resp.Numbered(path.Base(q.Name)) // clients may write to such a one at any time
 		conn, err = switchTransfer(ctx, c, q, dbtransfer.ImportProtocol)
 	}
 	if err == nil {

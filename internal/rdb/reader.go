@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"unicode"
 
 	"github.com/atollstore/atoll/internal/atoll"
 )
@@ -131,6 +132,21 @@ func (r *Reader) Expect(mark []byte) error {
 		r.damaged("the snapshot is not followed by its end mark")
 	}
 	return r.err
+}
+
+// EndMarkSize is the number of random letters and digits that end a snapshot whose size a primary
+// did not know beforehand.
+const EndMarkSize = 40
+
+// SkipEndMark passes over such a mark if the input ends with it, as that of "redis-cli --rdb -" does.
+func (r *Reader) SkipEndMark() {
+	in := &r.file
+	if in.has(EndMarkSize+1) || !in.has(EndMarkSize) {
+		return
+	}
+	if !bytes.ContainsFunc(in.buf[in.pos:], func(c rune) bool { return !unicode.IsLetter(c) && !unicode.IsDigit(c) }) {
+		in.take(EndMarkSize)
+	}
 }
 
 func (r *Reader) header() {

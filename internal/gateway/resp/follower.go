@@ -148,7 +148,7 @@ func (f *follower) run(ctx context.Context) {
 		}
 		if errors.Is(err, errOtherDatabase) { // only a new snapshot has those keys
 			f.forget()
-		} else if !errors.Is(err, errLink) && !errors.As(err, new(refusal)) {
+		} else if !errors.Is(err, errLink) && !errors.Is(err, atoll.ErrBusy) && !errors.As(err, new(refusal)) {
 			f.enter(phaseFailed, err)
 			log.Error("database cannot follow its source any further; see ROLE, and repeat REPLICAOF", "err", err)
 			for f.wait(ctx, time.Second) {

@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
@@ -149,6 +150,7 @@ func (im *importer) file(ctx context.Context, content io.Reader, first bool) err
 		if err := im.snapshot(ctx, r); err != nil {
 			return err
 		}
+		r.SkipEndMark()
 	}
 	var log commandLog
 	for {
@@ -189,7 +191,7 @@ func (im *importer) takes(number int64) (bool, error) {
 func (im *importer) snapshot(ctx context.Context, r *rdb.Reader) error {
 	claim := im.share.Claim()
 	defer claim.Release()
-	if err := claim.Wait(ctx, loaderMemory); err != nil {
+	if err := claimSpare(ctx, &claim, loaderMemory); err != nil {
 		return err
 	}
 	l := newLoader(ctx, im.db)
@@ -221,6 +223,22 @@ func (im *importer) snapshot(ctx context.Context, r *rdb.Reader) error {
 		return l.addLarge(it, r.Offset())
 	})
 	return cmp.Or(l.close(err == nil), err) // the loader's error is about an earlier place
+}
+
+// claimSpare waits for memory that clients do not need. Claim.Wait may fill the share and take its
+// one overdraft, which would hold up their large requests for as long as a transfer takes.
+func claimSpare(ctx context.Context, claim *budget.Claim, n int64) error {
+	for deadline := time.Now().Add(budget.MaxWait); !claim.TrySpare(n); {
+		if time.Now().After(deadline) {
+			return fmt.Errorf("other imports and requests use the server's memory for Redis; retry, or raise --memory: %w", atoll.ErrBusy)
+		}
+		select {
+		case <-time.After(50 * time.Millisecond):
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
 }
 
 // lets takes from an item what a lossy import may, and reports whether nothing is left.

@@ -18,7 +18,7 @@ const (
 	// batches is how many there are: one is filled while another is stored.
 	batches = 2
 	// loaderMemory covers the batches, their records in the database, and the reader's buffers.
-	loaderMemory = 8 << 20
+	loaderMemory = 6 << 20
 	// unsyncedBytes is how much is stored before the loader waits for the disks.
 	unsyncedBytes = 4 << 20
 )

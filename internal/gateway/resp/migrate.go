@@ -27,7 +27,8 @@ type migration struct {
 // migrant is a key as it was sent.
 type migrant struct {
 	name, payload []byte
-	expiry, ttl   int64
+	ttl           int64
+	version       uint64
 	arrived       bool
 }
 
@@ -96,7 +97,7 @@ func (c *conn) migrateKeys(tx *db.Tx, a [][]byte) {
 			c.err(err)
 			return
 		}
-		k := migrant{name: bytes.Clone(key), payload: p, expiry: expiry}
+		k := migrant{name: bytes.Clone(key), payload: p, version: tx.Version(db.None, key)}
 		if expiry != 0 {
 			k.ttl = max(expiry-tx.Now(), 1)
 		}
@@ -189,11 +190,12 @@ func (m *migration) remove(ctx context.Context, d *db.DB) (changed []byte, err e
 	defer cancel()
 	err = d.Update(ctx, func(tx *db.Tx) error {
 		for _, k := range m.keys {
-			expiry, exists := tx.Expires(db.None, k.name)
-			if !k.arrived || !exists {
+			if !k.arrived || !tx.Exists(db.None, k.name) {
 				continue
 			}
-			if p, err := payloadOf(tx, d.Split(), k.name); err == nil && expiry == k.expiry && bytes.Equal(p, k.payload) {
+			// The version misses changes of consumer groups, and the payload that the target is this database.
+			p, err := payloadOf(tx, d.Split(), k.name)
+			if err == nil && tx.Version(db.None, k.name) == k.version && bytes.Equal(p, k.payload) {
 				tx.Del(tx.Kind(k.name), k.name)
 			} else if changed == nil {
 				changed = k.name

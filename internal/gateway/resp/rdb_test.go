@@ -349,6 +349,13 @@ func TestRedisCLIFetchesASnapshot(t *testing.T) {
 	have := rdbtest.Start(t, rdbtest.Redis(t), file)
 	have.Must("SELECT", "7")
 	rdbtest.Same(t, want, have)
+	piped, err := exec.Command("redis-cli", "-h", "127.0.0.1", "-p", want.Port, "--rdb", "-").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if done := o.mustLoad(resp.ImportOptions{Database: 7}, piped); done.Keys != 1 {
+		t.Errorf("from a pipe: %+v", done)
+	}
 	o.Want("-ERR Atoll feeds no replicas", "SYNC")
 }
 
@@ -373,6 +380,7 @@ func TestMigrate(t *testing.T) {
 
 	_, port, _ := strings.Cut(o.addr, ":")
 	target.Want("OK", "MIGRATE", "127.0.0.1", port, "b", "0", "60000")
+	o.Want("-ERR key", "MIGRATE", "127.0.0.1", port, "b", "0", "60000", "REPLACE") // to itself
 	o.Want("[x y]", "LRANGE", "b", "0", "-1")
 }
 

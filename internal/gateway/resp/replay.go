@@ -171,10 +171,7 @@ func (r *replay) readReplies() {
 			}
 			continue
 		}
-		var err error
-		if in.Buffered() == 0 {
-			err = r.nc.SetReadDeadline(time.Now().Add(replayPatience))
-		}
+		err := r.nc.SetReadDeadline(time.Now().Add(replayPatience))
 		if err == nil {
 			reply, err = appendReply(reply[:0], in)
 		}

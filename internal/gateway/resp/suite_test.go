@@ -38,9 +38,8 @@ var suite = []struct {
 	{"unit/type/set", 94, 94, nil},
 	{"unit/type/zset", 270, 270, nil},
 	{"unit/type/stream", 63, 63, nil},
-	{"unit/type/stream-cgroups", 48, 46, map[string]string{
-		"XGROUP DESTROY should unblock XREADGROUP with -NOGROUP":          "counts errors by INFO",
-		"Loading from legacy (Redis <= v6.2.x, rdb_ver < 10) persistence": "RESTORE of Redis's own format",
+	{"unit/type/stream-cgroups", 48, 47, map[string]string{
+		"XGROUP DESTROY should unblock XREADGROUP with -NOGROUP": "counts errors by INFO",
 	}},
 	{"unit/expire", 56, 56, nil},
 	{"unit/scan", 17, 17, nil},
@@ -58,7 +57,7 @@ var suite = []struct {
 		"MULTI-EXEC body and script timeout":                         "wants BUSY after lua-time-limit",
 		"just EXEC and script timeout":                               "wants BUSY after lua-time-limit",
 	}},
-	{"unit/dump", 9, 8, map[string]string{"MIGRATE cached connections are released after some time": "MIGRATE"}},
+	{"unit/dump", 9, 8, map[string]string{"MIGRATE cached connections are released after some time": "wants MIGRATE to keep its connection"}},
 	{"unit/pubsub", 29, 29, nil},
 	{"unit/quit", 3, 3, nil},
 	{"unit/scripting", 186, 162, map[string]string{

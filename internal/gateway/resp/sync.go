@@ -29,11 +29,8 @@ import (
 //	to another server (library | "$" size CRLF keys CRLF)… "+OK" CRLF, for the selected database
 //	library           "*2" CRLF name text, as bulk strings
 
-const (
-	eofMarkSize = 40
-	// syncMemory covers the buffers of one SYNC.
-	syncMemory = 2 << 20
-)
+// syncMemory covers the buffers of one SYNC.
+const syncMemory = 2 << 20
 
 func (c *conn) replconf(_ *db.Tx, a [][]byte) {
 	if len(a)%2 == 0 {
@@ -79,7 +76,7 @@ func (c *conn) sync(_ *db.Tx, _ [][]byte) {
 		out := &syncOutput{w: pacedWriter{socket, idleAfter}}
 		_, err := out.w.Write(earlier)
 		if err == nil {
-			err = claim.Wait(ctx, syncMemory)
+			err = claimSpare(ctx, &claim, syncMemory)
 		}
 		if err == nil && relayed {
 			err = s.syncForServer(ctx, cancel, g, out)
@@ -118,7 +115,7 @@ type section struct {
 }
 
 func (s *Server) syncForClient(ctx context.Context, abort func(), user string, out io.Writer) error {
-	mark := (rand.Text() + rand.Text())[:eofMarkSize]
+	mark := (rand.Text() + rand.Text())[:rdb.EndMarkSize]
 	head := bufio.NewWriter(out) // held back with the file's start, so that an early error can be told
 	fmt.Fprintf(head, "$EOF:%s\r\n", mark)
 	w := rdb.NewWriter(head)
