@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -38,7 +39,7 @@ func (a *App) dbImport() *cobra.Command {
 	var q dbtransfer.Request
 	cmd := &cobra.Command{
 		Use:   "import FILE NAME",
-		Short: "Import Redis's RDB or AOF files into a database; - reads standard input",
+		Short: "Import Redis's RDB or AOF files; - reads standard input",
 		Long: `Import an RDB file, an append-only file, or an AOF directory (appendonlydir) of
 Redis or Valkey into a database, which is created if it does not exist. The
 import is all or nothing: a damaged file, a full cluster or an interruption
@@ -57,6 +58,11 @@ one of Redis's numbered databases, and all functions.`,
 				return err
 			}
 			defer closeAll()
+			if len(sources) == 1 {
+				if err := refuseEmpty(&sources[0]); err != nil {
+					return err
+				}
+			}
 			res := dbTransferResult{Name: q.Name, Path: args[0]}
 			err = a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error { return a.importDatabase(ctx, c, q, sources, &res) })
 			if err != nil {
@@ -101,6 +107,18 @@ func (a *App) openRedisFiles(ctx context.Context, name string) (sources []Source
 		sources, closers = append(sources, src), append(closers, closeSrc)
 	}
 	return sources, closeAll, nil
+}
+
+// refuseEmpty waits for the first byte of a source. There is none when the program before a pipe
+// has failed, and no commands would be a valid append-only file.
+func refuseEmpty(src *Source) error {
+	buffered := bufio.NewReader(src.Reader)
+	src.Reader = buffered
+	_, err := buffered.Peek(1)
+	if errors.Is(err, io.EOF) {
+		return fmt.Errorf("%s is empty: %w", src.name, atoll.ErrInvalid)
+	}
+	return err
 }
 
 // appendOnlyFiles returns the files that the manifest of an AOF directory names.
@@ -217,9 +235,6 @@ func copyFiles(conn *dbtransfer.Conn, sources []Source, p *client.Progress) (sen
 		if sent += n; err != nil {
 			return sent, fmt.Errorf("%s: %w", src.name, err)
 		}
-	}
-	if sent == 0 && len(sources) == 1 { // as when the program before a pipe has failed
-		return 0, fmt.Errorf("%s is empty: %w", sources[0].name, atoll.ErrInvalid)
 	}
 	return sent, nil
 }

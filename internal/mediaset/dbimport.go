@@ -29,6 +29,13 @@ func (i *Inside) refuseDuringImport() error {
 	return nil
 }
 
+// endImport lets others in again. It is the last step, so whoever gets in finds no trace of the import.
+func (i *Inside) endImport() {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.importing = false
+}
+
 // ImportDatabase lets load change the database of a stay, with nobody else on it. If it returns
 // nil, all changes are durable and visible in the database that it returns, which takes the place
 // of the stay's tenant. Otherwise, and after a crash, none are, unless the error says that the
@@ -48,6 +55,10 @@ func (v *Set) ImportDatabase(ctx context.Context, stay *Stay, load func(*db.DB) 
 	if taken {
 		return nil, errImporting()
 	}
+	if err := o.Inside.refuseDuringImport(); err != nil { // the last one has yet to let others in
+		v.Unclaim(o, s)
+		return nil, err
+	}
 	d, err := v.isolate(ctx, stay, s)
 	if err == nil {
 		err = load(d)
@@ -65,9 +76,7 @@ func (v *Set) ImportDatabase(ctx context.Context, stay *Stay, load func(*db.DB) 
 		v.Drop(o) // the next open finds the note or not
 		return nil, fmt.Errorf("it is not known whether the import was committed: %v: %w", err, atoll.ErrUnavailable)
 	}
-	o.Inside.mu.Lock()
-	o.Inside.importing = false
-	o.Inside.mu.Unlock()
+	o.Inside.endImport()
 	v.log.Info("import committed", "medium", o.ID, "name", o.Name, "import", s.ID)
 	return d, nil
 }
@@ -102,8 +111,9 @@ func (v *Set) rollBack(ctx context.Context, o *Handle, s *Staging) {
 		v.Drop(o)
 		return
 	}
-	v.Unclaim(o, s)
 	v.tellDatabases()
+	v.Unclaim(o, s)
+	o.Inside.endImport()
 }
 
 // discard ends an import's tenant without writing, runs restore, and opens what the volume holds
@@ -116,7 +126,7 @@ func (i *Inside) discard(ctx context.Context, restore func() error) error {
 	}
 	i.tenant.Abort()
 	close(i.ended)
-	i.ended, i.importing = make(chan struct{}), false
+	i.ended = make(chan struct{})
 	err := restore()
 	if err == nil {
 		i.tenant, err = i.reopen(ctx)

@@ -185,14 +185,19 @@ func exportFile(ctx context.Context, local *route.Local, q dbtransfer.Request, c
 func (s *Frontend) replace(ctx context.Context, user, name string, load func(*db.DB) error) (resp.Database, error) {
 	opening, cancel := context.WithTimeout(ctx, openLimit)
 	defer cancel()
-	local, remote, err := s.env.Router.Open(opening, request(user, name))
+	r := request(user, name)
+	r.Action = auth.Write // which a version refuses
+	local, remote, err := s.env.Router.Open(opening, r)
 	if remote != nil {
 		err = fmt.Errorf("the database has moved to server %s: %w", remote.Process.Host, atoll.ErrFenced)
 	}
 	if err != nil {
 		return resp.Database{}, err
 	}
-	d, err := s.env.Media.ImportDatabase(ctx, &local.Stay, load)
+	d := local.Tenant.(*db.DB)
+	if load != nil {
+		d, err = s.env.Media.ImportDatabase(ctx, &local.Stay, load)
+	}
 	if err != nil {
 		local.Leave()
 		return resp.Database{}, err

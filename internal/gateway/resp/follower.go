@@ -109,16 +109,12 @@ func (f *follower) stop() (remark string) {
 
 // hold opens the database and makes it read-only.
 func (f *follower) hold() error {
-	o, err := f.s.open(f.user, f.name, true)
+	d, err := f.s.o.Replace(f.s.life, f.user, f.name, nil)
 	if err != nil {
 		return err
 	}
-	if !o.Writer {
-		o.leave()
-		return atoll.ErrReadOnly
-	}
-	o.DB.SetReplaying(true)
-	f.take(o)
+	d.DB.SetReplaying(true)
+	f.take(opened{Database: d})
 	return nil
 }
 

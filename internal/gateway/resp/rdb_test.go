@@ -37,6 +37,9 @@ func startOurs(t *testing.T) *ours {
 
 // replace loads a new database, which takes the place of the old one if that succeeds.
 func (o *ours) replace(ctx context.Context, _, name string, load func(*db.DB) error) (resp.Database, error) {
+	if load == nil {
+		return o.shelf.open(ctx, "", name, false)
+	}
 	d, err := db.OpenMemory(db.Options{Split: o.shelf.split})
 	if err != nil {
 		return resp.Database{}, err

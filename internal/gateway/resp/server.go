@@ -41,7 +41,8 @@ type Options struct {
 	// create, one that does not exist is made.
 	Open func(ctx context.Context, user, name string, create bool) (Database, error)
 	// Replace lets load change a database whose primary is this server, all or nothing and with
-	// nobody else on it. It returns the database, which does not move before Leave. Nil refuses REPLICAOF.
+	// nobody else on it. It returns the database, which does not move before Leave; with a nil load,
+	// that is all it does. Without Replace, REPLICAOF is refused.
 	Replace func(ctx context.Context, user, name string, load func(*db.DB) error) (Database, error)
 	// Login checks a password, and returns whose it is. Nil lets everyone in.
 	Login func(ctx context.Context, user, password string) (User, error)
