@@ -170,9 +170,19 @@ func (a *App) importDatabase(ctx context.Context, c *api.Client, q dbtransfer.Re
 		err = a.sendFiles(ctx, conn, sources, res)
 	}
 	if err != nil && created && !errors.Is(err, errUnknownOutcome) && !errors.Is(err, atoll.ErrExist) && !errors.Is(err, atoll.ErrBusy) {
-		err = errors.Join(err, a.undoImport(q.Name)) // with those errors it may hold data
+		a.trashCreated(ctx, c, q.Name) // with those errors it may hold data
 	}
 	return err
+}
+
+// trashCreated removes the database of a failed import. It goes to the trash, in case a client has
+// written to it since the rollback.
+func (a *App) trashCreated(ctx context.Context, c *api.Client, name string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), a.Timeout)
+	defer cancel()
+	if _, err := c.Trash.MoveToTrash(ctx, connect.NewRequest(&atollv1.MoveToTrashRequest{Name: name})); err != nil {
+		a.Hint("database %s was created for the import and has none of its data; it was not removed: %v", name, err)
+	}
 }
 
 // transferConn is a connection that was switched to an import or export.

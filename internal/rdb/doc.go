@@ -19,11 +19,12 @@
 // value.go has the layout of each type, packed.go that of the containers inside strings, and
 // stream.go that of streams.
 //
-// # Invariants
+// # What a Reader promises
 //
-//	R1  Memory grows with the bytes that have arrived, never with a length that was announced.
-//	R2  A Reader holds one element at a time, however large its key is. The value of a string
-//	    key passes in parts.
-//	R3  Nothing that holds users' data is skipped: it becomes an Item or an error.
-//	R4  The checksum comes last, so a consumer must be able to discard what it was given.
+//   - Memory grows with the bytes that have arrived, never with a length that was announced.
+//   - It holds one element at a time, however large its key is. The value of a string key passes
+//     in parts.
+//   - Nothing that holds users' data is skipped: it becomes an Item or an error.
+//
+// The checksum comes last, so a consumer must be able to discard what it was given.
 package rdb

@@ -11,6 +11,8 @@ const (
 	MaxElement = 512 << 20
 	// MaxString is the size of the longest value of a string key.
 	MaxString = 4 << 30
+	// MaxPayload is the size of the longest payload that is written.
+	MaxPayload = 1 << 30
 	// PartSize is the size of the parts in which the value of a string key passes.
 	PartSize = 256 << 10
 	// maxFields is the number of names and values of a stream entry, or of arguments of a command.
@@ -49,7 +51,7 @@ const (
 	Group                       // Name, ID: the last delivered; Number: entries read, or -1
 	Pending                     // ID, Time of the last delivery, Number of deliveries
 	Consumer                    // Name, Time when it was last seen
-	Owned                       // ID of a pending entry of the last consumer; released ones have none
+	Owned                       // ID of a pending entry, Name of its consumer; released ones have none
 	EndGroup                    //
 	Idempotence                 // Number: ids that a stream remembers for XADD IDMP
 )

@@ -270,7 +270,7 @@ func TestStreamWithManyPendingEntries(t *testing.T) {
 	})
 	var consumer byte
 	owned := 0
-	err := Payload(p, func(it *Item) error {
+	err := Payload(p, 0, func(it *Item) error {
 		if it.Kind == Consumer {
 			consumer = it.Name[0]
 		} else if it.Kind == Owned && names[it.ID.Seq%4][0] == consumer {
@@ -280,6 +280,15 @@ func TestStreamWithManyPendingEntries(t *testing.T) {
 	})
 	if err != nil || owned != pending {
 		t.Errorf("%d of %d entries have their consumer: %v", owned, pending, err)
+	}
+}
+
+func TestPayloadStopsDecompressingAtItsLimit(t *testing.T) {
+	p := []byte("\x00\xc3\x41\x2e\x80\x00\x00\x67\x21\x00x" + strings.Repeat("\xe0\xff\x00", 100) + "\x09\x00")
+	p = binary.LittleEndian.AppendUint64(p, checksum(0, p))
+	ignore := func(*Item) error { return nil }
+	if whole, cut := Payload(p, 26401, ignore), Payload(p, 26400, ignore); whole != nil || !errors.Is(cut, atoll.ErrTooLarge) {
+		t.Errorf("within the limit: %v; beyond it: %v", whole, cut)
 	}
 }
 
@@ -337,7 +346,7 @@ func FuzzReader(f *testing.F) {
 			_, err = r.Command()
 		}
 		p := binary.LittleEndian.AppendUint16(bytes.Clone(data), newestRedis)
-		_ = Payload(binary.LittleEndian.AppendUint64(p, checksum(0, p)), new(listing).visit)
+		_ = Payload(binary.LittleEndian.AppendUint64(p, checksum(0, p)), 1<<20, new(listing).visit)
 		_, _ = Manifest(bytes.NewReader(data))
 	})
 }

@@ -57,6 +57,8 @@ type Reader struct {
 	err     error
 
 	streamDatabase int64
+	// inflated counts the bytes that LZF has produced, up to maxInflated unless that is 0.
+	inflated, maxInflated int64
 
 	visit func(*Item) error
 	item  Item
@@ -236,13 +238,14 @@ func moduleName(id uint64) string {
 }
 
 // Payload reads what DUMP has returned and calls visit for each item, as for a key without a name.
-// It returns ErrPayload before any call if the version or the checksum is wrong.
-func Payload(p []byte, visit func(*Item) error) error {
+// It returns ErrPayload before any call if the version or the checksum is wrong. Its compressed
+// strings may expand to maxInflated bytes in all; 0 is no limit.
+func Payload(p []byte, maxInflated int64, visit func(*Item) error) error {
 	end := len(p) - payloadTrailer
 	if end < 1 {
 		return ErrPayload
 	}
-	r := &Reader{visit: visit, version: int(binary.LittleEndian.Uint16(p[end:]))}
+	r := &Reader{visit: visit, maxInflated: maxInflated, version: int(binary.LittleEndian.Uint16(p[end:]))}
 	if !knownVersion(r.version) || binary.LittleEndian.Uint64(p[end+2:]) != checksum(0, p[:end+2]) {
 		return ErrPayload
 	}

@@ -193,7 +193,7 @@ func (r *Reader) deliveries(encoding byte) {
 		if encoding >= typeStream3 {
 			r.file.uint64()
 		}
-		r.repeat(func() { r.emit(Item{Kind: Owned, ID: again()}) })
+		r.repeat(func() { r.emit(Item{Kind: Owned, ID: again(), Name: r.name}) })
 	})
 	if encoding >= typeStream5 {
 		r.repeat(func() { again() })

@@ -2,9 +2,12 @@ package rdb
 
 import (
 	"encoding/binary"
+	"fmt"
 	"io"
 	"math"
 	"strconv"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // The first bytes of lengths and strings that are not a short length themselves.
@@ -141,6 +144,9 @@ func (t *text) decompress() {
 		}
 	}
 	t.window = w
+	if t.r.inflated += int64(len(w) - t.given); t.r.maxInflated > 0 && t.r.inflated > t.r.maxInflated {
+		t.r.fail(fmt.Errorf("it decompresses to more than %s: %w", atoll.FormatSize(t.r.maxInflated), atoll.ErrTooLarge))
+	}
 	if made := int64(len(w) - t.given); t.packed < 0 || made > t.left || (t.packed == 0) != (made == t.left) {
 		t.r.damaged("a compressed string does not have the size that it announces")
 	}

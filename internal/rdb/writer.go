@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"math"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 const (
@@ -33,7 +35,8 @@ type Writer struct {
 // NewWriter returns a Writer to out. A file begins with Begin and ends with End.
 func NewWriter(out io.Writer) *Writer { return &Writer{out: out} }
 
-// AppendPayload appends a payload of DUMP to dst, whose value is written by value.
+// AppendPayload appends a payload of DUMP to dst, whose value is written by value. That must
+// ask Err, which tells if the payload has grown too long.
 func AppendPayload(dst []byte, typ Type, value func(*Writer)) []byte {
 	w := &Writer{buf: append(dst, encodingOf(typ))}
 	value(w)
@@ -105,6 +108,10 @@ func (w *Writer) time(ms int64) { w.buf = binary.LittleEndian.AppendUint64(w.buf
 
 // Raw writes bytes as they are: of a string, or what another Writer has written.
 func (w *Writer) Raw(p []byte) {
+	if w.out == nil && len(w.buf)+len(p) > MaxPayload {
+		w.err = fmt.Errorf("the payload would exceed %s: %w", atoll.FormatSize(MaxPayload), atoll.ErrTooLarge)
+		return
+	}
 	for w.out != nil && len(w.buf)+len(p) > bufferSize {
 		n := max(bufferSize-len(w.buf), 0)
 		w.buf, p = append(w.buf, p[:n]...), p[n:]

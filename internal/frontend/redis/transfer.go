@@ -153,8 +153,9 @@ func (s *Frontend) openForTransfer(ctx context.Context, name, protocol string) (
 
 func (s *Frontend) importFiles(ctx context.Context, local *route.Local, q dbtransfer.Request, conn *dbtransfer.Conn) (dbtransfer.Result, error) {
 	var done resp.Imported
-	var err error
-	if !q.Overwrite { // before the database's clients are disturbed
+	release, err := s.gateway.ReserveImport(ctx)
+	defer release()
+	if err == nil && !q.Overwrite { // before the database's clients are disturbed
 		err = resp.CheckEmpty(ctx, local.Tenant.(*db.DB))
 	}
 	if err == nil {

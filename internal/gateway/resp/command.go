@@ -55,6 +55,10 @@ func (s *Server) find(name []byte) *command {
 
 // run answers a request.
 func (c *conn) run(a [][]byte) {
+	if c.failed && isReplay(c.user) { // what follows builds on the command that has failed
+		c.leave()
+		return
+	}
 	c.join()
 	c.nextDraft()
 	s := c.l.s

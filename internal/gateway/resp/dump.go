@@ -154,7 +154,7 @@ func (c *conn) unpackAny(tx *db.Tx, p []byte) (kind db.Kind, put func(tx *db.Tx,
 	if kind, put = unpack(c.db.DB.Split(), p); put != nil {
 		return kind, put
 	}
-	kind, size, put, err := unpackRedis(c.db.DB.Split(), p, maxRequest)
+	kind, size, put, err := unpackRedis(c.db.DB.Split(), p)
 	if err != nil {
 		c.fail(payloadError(err))
 	} else if more := size - int64(len(p)); more > readSize && !tx.Admit(more) { // the request itself was admitted

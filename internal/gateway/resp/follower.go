@@ -142,7 +142,7 @@ func (f *follower) run(ctx context.Context) {
 		if f.status().phase == phaseConnected {
 			pause = firstRetry
 		}
-		if errors.Is(err, errOtherDatabase) { // only a new snapshot has those keys
+		if errors.Is(err, errOtherDatabase) || errors.Is(err, atoll.ErrUnavailable) && f.held.DB.Err() == nil { // a new snapshot helps
 			f.forget()
 		} else if !errors.Is(err, errLink) && !errors.Is(err, atoll.ErrBusy) && !errors.As(err, new(refusal)) {
 			f.enter(phaseFailed, err)
@@ -179,7 +179,14 @@ func (f *follower) forget() {
 }
 
 // connect follows over one connection, and returns why that has ended.
-func (f *follower) connect(ctx context.Context) error {
+func (f *follower) connect(ctx context.Context) (err error) {
+	release := func() {}
+	defer func() { release() }()
+	if f.im == nil { // before the source takes a snapshot in vain
+		if release, err = f.s.ReserveImport(ctx); err != nil {
+			return err
+		}
+	}
 	link, err := f.source.dial(ctx, linkPatience)
 	if err != nil {
 		return err
@@ -203,15 +210,21 @@ func (f *follower) connect(ctx context.Context) error {
 			f.history = parts[1]
 		}
 	case parts[0] == "FULLRESYNC" && len(parts) == 3:
-		f.forget()
-		if f.position, err = strconv.ParseInt(parts[2], 10, 64); err == nil {
+		if f.im != nil {
+			f.forget()
+			release, err = f.s.ReserveImport(ctx)
+		}
+		if err == nil {
+			f.position, err = strconv.ParseInt(parts[2], 10, 64)
+		}
+		if err == nil {
 			f.history = parts[1]
 			r, err = f.load(ctx, link)
 		}
 	default:
 		err = fmt.Errorf("it answers PSYNC with %.100q: %w", reply, errLink)
 	}
-	if err != nil {
+	if release(); err != nil {
 		return err
 	}
 	return f.stream(link, r)
@@ -226,6 +239,9 @@ func (f *follower) load(ctx context.Context, link *outbound) (r *rdb.Reader, err
 	}
 	if head[0] != '$' {
 		return nil, fmt.Errorf("it sends %.100q for a snapshot: %w", head, errLink)
+	}
+	if err := f.held.DB.Err(); err != nil { // it was restored or imported while the source was busy
+		return nil, err
 	}
 	var im *importer
 	d, err := f.s.o.Replace(ctx, f.user, f.name, func(d *db.DB) (err error) {

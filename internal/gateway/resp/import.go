@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -66,10 +67,10 @@ type importer struct {
 	o       ImportOptions
 	db      *db.DB
 	replay  *replay
-	share   *budget.Share
 	large   budget.Claim // for an element above 1 MiB
 	done    Imported
 	skipped map[int64]bool
+	found   bool // the chosen database has data
 }
 
 // CheckEmpty returns ErrNotEmpty if an import would overwrite something.
@@ -98,7 +99,7 @@ func (s *Server) Import(ctx context.Context, d *db.DB, o ImportOptions, files Fi
 			return im.finish(ctx)
 		}
 		if err == nil {
-			if err = im.file(ctx, content, first); err != nil {
+			if err = im.file(ctx, name, content, first); err != nil {
 				err = fmt.Errorf("%s: %w", name, err)
 			}
 		}
@@ -119,8 +120,7 @@ func (s *Server) beginImport(ctx context.Context, d *db.DB, o ImportOptions) (*i
 	if err != nil {
 		return nil, err
 	}
-	share := s.o.Memory.Share(budget.Redis)
-	im := &importer{o: o, db: d, replay: replay, share: share, large: share.Claim(), skipped: make(map[int64]bool), done: Imported{Database: -1}}
+	im := &importer{o: o, db: d, replay: replay, large: s.o.Memory.Share(budget.Redis).Claim(), skipped: make(map[int64]bool), done: Imported{Database: -1}}
 	d.SetReplaying(true)
 	err = cmp.Or(im.replay.send(words("FLUSHDB"), 0), im.replay.send(words("FUNCTION", "FLUSH"), 0), im.replay.drain())
 	if err != nil {
@@ -144,9 +144,9 @@ func (im *importer) reader(ctx context.Context, source io.Reader) *rdb.Reader {
 }
 
 // file reads a snapshot, commands, or both. Only the first file may have a snapshot.
-func (im *importer) file(ctx context.Context, content io.Reader, first bool) error {
+func (im *importer) file(ctx context.Context, name string, content io.Reader, first bool) error {
 	r := im.reader(ctx, content)
-	if first && r.AtSnapshot() {
+	if first && (r.AtSnapshot() || strings.HasSuffix(name, ".rdb")) { // an empty one would pass as commands
 		if err := im.snapshot(ctx, r); err != nil {
 			return err
 		}
@@ -179,6 +179,7 @@ func (im *importer) takes(number int64) (bool, error) {
 		if number != im.o.Database && len(im.skipped) < maxSkipped {
 			im.skipped[number] = true
 		}
+		im.found = im.found || number == im.o.Database
 		return number == im.o.Database, nil
 	case im.done.Database < 0 || im.done.Database == number:
 		im.done.Database = number
@@ -189,11 +190,6 @@ func (im *importer) takes(number int64) (bool, error) {
 
 // snapshot loads an RDB file.
 func (im *importer) snapshot(ctx context.Context, r *rdb.Reader) error {
-	claim := im.share.Claim()
-	defer claim.Release()
-	if err := claimSpare(ctx, &claim, loaderMemory); err != nil {
-		return err
-	}
 	l := newLoader(ctx, im.db)
 	var number int64
 	var taken bool
@@ -223,6 +219,12 @@ func (im *importer) snapshot(ctx context.Context, r *rdb.Reader) error {
 		return l.addLarge(it, r.Offset())
 	})
 	return cmp.Or(l.close(err == nil), err) // the loader's error is about an earlier place
+}
+
+// ReserveImport waits for the memory of an import. Call it before the database is closed to others.
+func (s *Server) ReserveImport(ctx context.Context) (release func(), err error) {
+	claim := s.o.Memory.Share(budget.Redis).Claim()
+	return claim.Release, claimSpare(ctx, &claim, loaderMemory)
 }
 
 // claimSpare waits for memory that clients do not need. Claim.Wait may fill the share and take its
@@ -260,6 +262,9 @@ func (im *importer) finish(ctx context.Context) (Imported, error) {
 	done := im.done
 	done.Database = max(done.Database, im.o.Database, 0)
 	done.Skipped = slices.Sorted(maps.Keys(im.skipped))
+	if !im.found && len(done.Skipped) > 0 { // most likely a mistake, which would empty the database
+		return Imported{}, fmt.Errorf("the files have no data in database %d, only in %v: %w", done.Database, done.Skipped, atoll.ErrInvalid)
+	}
 	err := im.db.View(ctx, func(tx *db.Tx) error {
 		done.Expired, done.Libraries = tx.Overdue(), int64(len(tx.Libraries()))
 		done.Keys = tx.Keys(db.None) - done.Expired
@@ -303,6 +308,8 @@ func (im *importer) translate(log *commandLog, a [][]byte) ([][]byte, error) {
 	case is(name, "multi"), is(name, "exec"):
 		log.inMulti = is(name, "multi")
 		return a, nil
+	case is(name, "script") && len(a) > 1 && is(a[1], "flush"): // the cache is that of all users
+		return nil, nil
 	case is(name, "function"), is(name, "script"):
 		return a, nil
 	case is(name, "flushall"):

@@ -58,10 +58,11 @@ func (e *endpoint) takeLogin(a [][]byte) (n int) {
 // mayDial reports whether the client may make the server connect to another, and answers if not.
 // A server that forwards a command has checked that.
 func (c *conn) mayDial() bool {
-	if !c.admin && !c.relayed {
+	may := c.admin || c.relayed && !isReplay(c.user)
+	if !may {
 		c.fail("NOPERM this user has no permissions to run the '" + c.last + "' command")
 	}
-	return c.admin || c.relayed
+	return may
 }
 
 // outbound is a connection to a Redis server, on which each read and write has a deadline.

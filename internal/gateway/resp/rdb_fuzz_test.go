@@ -29,7 +29,7 @@ func FuzzRestoreRedisPayload(f *testing.F) {
 	table, key := crc64.MakeTable(0x95ac9329ac4bc9b5), []byte("k")
 	f.Fuzz(func(t *testing.T, value []byte) {
 		p := append(value[:len(value):len(value)], 14, 0)
-		_, _, put, err := unpackRedis(false, binary.LittleEndian.AppendUint64(p, ^crc64.Update(^uint64(0), table, p)), 1<<20)
+		_, _, put, err := unpackRedis(false, binary.LittleEndian.AppendUint64(p, ^crc64.Update(^uint64(0), table, p)))
 		if err != nil {
 			return
 		}
@@ -37,7 +37,7 @@ func FuzzRestoreRedisPayload(f *testing.F) {
 			tx.Del(db.None, key)
 			put(tx, key)
 			if p, err = payloadOf(tx, false, key); err == nil {
-				_, _, _, err = unpackRedis(false, p, 2<<20)
+				_, _, _, err = unpackRedis(false, p)
 			}
 			return err
 		})

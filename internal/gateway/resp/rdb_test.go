@@ -195,7 +195,7 @@ func TestImportOfAnAppendOnlyDirectory(t *testing.T) {
 // A key whose time has passed by now was alive when the later commands ran.
 func TestKeysDoNotExpireDuringAnImport(t *testing.T) {
 	o := startOurs(t)
-	done := o.mustLoad(theOnly, commands("SET kept a PXAT 1000\nAPPEND kept b\nPERSIST kept\nRPUSH gone a\nPEXPIREAT gone 1000\nRPUSH gone b"))
+	done := o.mustLoad(theOnly, commands("SET kept a PXAT 1000\nAPPEND kept b\nPERSIST kept\nRPUSH gone a\nPEXPIREAT gone 1000\nRPUSH gone b\nSCRIPT FLUSH"))
 	if done.Keys != 1 || done.Expired != 1 || done.Commands != 6 {
 		t.Errorf("%+v", done)
 	}
@@ -246,6 +246,7 @@ func TestImportRefusals(t *testing.T) {
 		{0, commands("SET a 1\nLPUSH a b\nSET c 1"), atoll.ErrInvalid, `file1: offset 27: command "LPUSH": WRONGTYPE`},
 		{0, commands("SET a 1\nMULTI\nLPUSH a b\nEXEC"), atoll.ErrInvalid, `command "EXEC": WRONGTYPE`},
 		{0, commands("SELECT 1\nMOVE a 0"), atoll.ErrUnsupported, "from another database"},
+		{9, file, atoll.ErrInvalid, "no data in database 9, only in [0 2 3]"},
 		{0, commands("SWAPDB 0 1"), atoll.ErrUnsupported, "from another database"},
 		{0, commands("CONFIG SET maxclients 1"), atoll.ErrUnsupported, "cannot replay"},
 		{0, commands("REPLICAOF NO ONE"), atoll.ErrUnsupported, "cannot replay"},
@@ -254,6 +255,13 @@ func TestImportRefusals(t *testing.T) {
 		if _, err := o.load(resp.ImportOptions{Database: c.database}, c.file); !errors.Is(err, c.kind) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%.60q: %v, want %s", c.file, err, c.want)
 		}
+	}
+	_, err := o.replace(t.Context(), "", "db0", func(d *db.DB) error {
+		_, err := o.shelf.server.Import(t.Context(), d, theOnly, func() (string, io.Reader, error) { return "base.rdb", strings.NewReader(""), nil })
+		return err
+	})
+	if err == nil || !strings.Contains(err.Error(), "base.rdb: offset 0: the data is truncated") {
+		t.Errorf("an empty snapshot: %v", err)
 	}
 }
 
@@ -289,6 +297,15 @@ func TestRestore(t *testing.T) {
 	o.Want("-ERR DUMP payload version or checksum are wrong", "RESTORE", "k", "0", strings.Replace(set("a", "b"), "a", "c", 1), "REPLACE")
 	o.Want("-ERR Bad data format", "RESTORE", "k", "0", set("a", "a"), "REPLACE")
 	o.Want("-ERR Bad data format", "RESTORE", "k", "0", set("a"), "REPLACE")
+	consumer := rdb.ConsumerValue{Name: make([]byte, 1<<20), Pending: 100} // each pending entry stores the name
+	vast := rdb.AppendPayload(nil, rdb.Stream, func(w *rdb.Writer) {
+		pending := func(yield func(rdb.Delivery) bool) {
+			for i := uint64(0); i < 100 && yield(rdb.Delivery{ID: rdb.ID{Ms: i}, Consumer: consumer.Name}); i++ {
+			}
+		}
+		w.Stream(rdb.StreamValue{Entries: func(func(rdb.ID, [][]byte) bool) {}, Groups: []rdb.GroupValue{{Consumers: []rdb.ConsumerValue{consumer}, Pending: pending}}})
+	})
+	o.Want("-ERR the value is out of proportion", "RESTORE", "k", "0", string(vast), "REPLACE")
 	o.Want("old", "GET", "k")
 	o.Want("OK", "RESTORE", "k", "0", set("a", "b"), "REPLACE")
 	o.Want("[a b]", "SMEMBERS", "k")
@@ -477,8 +494,9 @@ func TestFollowerStopsAtWhatItCannotRun(t *testing.T) {
 	source, o := rdbtest.Start(t, rdbtest.Redis(t), nil), startOurs(t)
 	o.Want("OK", "REPLICAOF", "127.0.0.1", source.Port)
 	o.awaitRole(" connected ")
-	source.Run("SET k v\nEVAL redis.set_repl(redis.REPL_NONE);redis.call('del','k') 0\nLPUSH k element")
+	source.Run("SET k v\nEVAL redis.set_repl(redis.REPL_NONE);redis.call('del','k') 0\nLPUSH k element\nSET later 1")
 	o.awaitRole(`failed: offset`)
+	o.Want("0", "EXISTS", "later")
 	o.Want("-READONLY", "SET", "mine", "1")
 	o.Want("OK but the database may be behind its source", "REPLICAOF", "NO", "ONE")
 	o.Want("OK", "SET", "mine", "1")

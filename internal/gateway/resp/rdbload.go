@@ -17,10 +17,12 @@ var errTwice = fmt.Errorf("a member, field or group occurs twice: %w", atoll.Err
 // kindOf returns the kind of key for a type.
 func kindOf(t rdb.Type) db.Kind { return db.Kind(slices.Index(rdbTypes[:], t)) }
 
+// recordBytes is about what a record takes beside its contents.
+const recordBytes = 24
+
 // itemBytes returns about how much of a database an item takes.
 func itemBytes(it *rdb.Item) int64 {
-	const perRecord = 24
-	n := len(it.Name) + len(it.Value) + perRecord
+	n := len(it.Name) + len(it.Value) + recordBytes
 	for _, p := range it.Fields {
 		n += len(p) + 1
 	}
@@ -50,8 +52,8 @@ type builder struct {
 
 	// A pending entry comes before its owner, and belongs to the consumer with the empty name until
 	// then. Entries that XNACK has released stay with that one, as Redis shows them.
-	group, consumer []byte
-	named           bool // the file has a consumer with the empty name
+	group []byte
+	named bool // the file has a consumer with the empty name
 
 	// Handles for the present turn.
 	stream *db.Entries
@@ -133,15 +135,15 @@ func (b *builder) addToGroup(g *db.Group, it *rdb.Item) {
 		}
 		g.Deliver(id, db.Delivery{Consumer: nobody, Time: it.Time, Count: it.Number})
 	case rdb.Consumer:
-		b.consumer, b.named = append(b.consumer[:0], it.Name...), b.named || len(it.Name) == 0
-		m := &db.Consumer{Name: b.consumer, Seen: it.Time}
+		b.named = b.named || len(it.Name) == 0
+		m := &db.Consumer{Name: it.Name, Seen: it.Time}
 		if known := g.Consumer(it.Name); known != nil {
 			m.Pending = known.Pending
 		}
 		g.Keep(m)
 	case rdb.Owned:
 		if d, ok := g.Delivery(id); ok { // else the reader fails at the end of the group
-			d.Consumer = b.consumer
+			d.Consumer = it.Name
 			g.Deliver(id, d)
 		}
 	case rdb.EndGroup:
@@ -151,11 +153,21 @@ func (b *builder) addToGroup(g *db.Group, it *rdb.Item) {
 	}
 }
 
+// A payload is stored in one turn, from memory, and compression lets a small one stand for a vast
+// value. So beyond a floor, its bytes and elements must be in proportion to its size. A payload of
+// our own DUMP is.
+const (
+	restoreBytes     = 64 << 20
+	restoreElements  = 256 << 10
+	restoreExpansion = 16
+)
+
 // unpackRedis checks one of Redis's payloads, and returns a function that makes its value, and
-// how many bytes that takes: up to limit, since a compressed payload can be far smaller.
-func unpackRedis(split bool, p []byte, limit int64) (kind db.Kind, size int64, put func(tx *db.Tx, key []byte), err error) {
+// how many bytes that takes.
+func unpackRedis(split bool, p []byte) (kind db.Kind, size int64, put func(tx *db.Tx, key []byte), err error) {
 	names, items := make(map[string]bool), 0
-	err = rdb.Payload(p, func(it *rdb.Item) error {
+	limit := min(max(restoreBytes, restoreExpansion*int64(len(p))), maxRequest)
+	err = rdb.Payload(p, limit, func(it *rdb.Item) error {
 		switch it.Kind {
 		case rdb.Key:
 			kind = kindOf(it.Type)
@@ -168,8 +180,8 @@ func unpackRedis(split bool, p []byte, limit int64) (kind db.Kind, size int64, p
 			}
 			names[string(it.Name)] = true
 		}
-		if items, size = items+1, size+itemBytes(it); size > limit {
-			return fmt.Errorf("the value takes more than %s: %w", atoll.FormatSize(limit), atoll.ErrTooLarge)
+		if items, size = items+1, size+itemBytes(it); size-int64(items)*recordBytes > limit || items > max(restoreElements, len(p)) {
+			return fmt.Errorf("the value is out of proportion to its payload: %w", atoll.ErrTooLarge)
 		}
 		return storable(it, split)
 	})
@@ -182,7 +194,7 @@ func unpackRedis(split bool, p []byte, limit int64) (kind db.Kind, size int64, p
 	return kind, size, func(tx *db.Tx, key []byte) {
 		b := builder{split: split}
 		b.begin(key, kind)
-		_ = rdb.Payload(p, func(it *rdb.Item) error { // it has passed above
+		_ = rdb.Payload(p, 0, func(it *rdb.Item) error { // it has passed above
 			if it.Kind == rdb.Key || it.Kind == rdb.EndKey {
 				return nil
 			}
@@ -198,6 +210,8 @@ func payloadError(err error) string {
 		return "ERR DUMP payload version or checksum are wrong"
 	case errors.Is(err, atoll.ErrCorrupt):
 		return "ERR Bad data format"
+	case errors.Is(err, atoll.ErrTooLarge):
+		return "ERR " + rdb.Cause(err).Error() + "; use atoll db import"
 	}
 	return "ERR Bad data format: " + rdb.Cause(err).Error()
 }
