@@ -18,9 +18,9 @@ import (
 // messages are in order and tell only of durable changes. relay.go has the loop's side.
 
 const (
-	// linkPatience is how long a subscription waits for another server to confirm it. A server
+	// confirmPatience is how long a subscription waits for another server to confirm it. A server
 	// that stalls loses its lease, and with it the link, sooner.
-	linkPatience = 5 * time.Second
+	confirmPatience = 5 * time.Second
 	// linkPauseMax is the longest pause between tries to connect.
 	linkPauseMax = time.Second
 )
@@ -177,9 +177,9 @@ func (set *linkSet) lacks(version uint64) bool {
 	return false
 }
 
-// await waits until all servers that can be reached have a version, for linkPatience at most.
+// await waits until all servers that can be reached have a version, for confirmPatience at most.
 func (set *linkSet) await(version uint64) {
-	ctx, cancel := context.WithTimeout(set.life, linkPatience)
+	ctx, cancel := context.WithTimeout(set.life, confirmPatience)
 	defer cancel()
 	for {
 		set.mu.Lock()

@@ -90,7 +90,7 @@ func (s *Server) Drain() {
 // atPrimary runs work outside of the loop if this server is the primary of the selected database,
 // with that and its follower, of which either may be missing; else it has the primary run the command.
 func (c *conn) atPrimary(a [][]byte, create bool, work func(o opened, f *follower) (reply func())) {
-	s, g, relayed := c.l.s, guest{c.user, c.dbName, c.proto}, c.relayed
+	s, g, relayed := c.l.s, guest{User: c.user, DB: c.dbName, Proto: c.proto}, c.relayed
 	cloneAll(a)
 	a = slices.Clone(a)
 	c.leaveFar()

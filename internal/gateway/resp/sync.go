@@ -69,7 +69,7 @@ func (c *conn) sync(_ *db.Tx, _ [][]byte) {
 	ctx, cancel := context.WithCancel(s.life)
 	c.endFar = cancel // which closing the connection calls
 	context.AfterFunc(ctx, func() { _ = socket.Close() })
-	earlier, g, relayed, share := bytes.Clone(c.out[c.sent:]), guest{c.user, c.dbName, 2}, c.relayed, c.mem.share
+	earlier, g, relayed, share := bytes.Clone(c.out[c.sent:]), guest{User: c.user, DB: c.dbName, Proto: 2}, c.relayed, c.mem.share
 	c.leaveFor(func() func() {
 		claim := share.Claim()
 		defer claim.Release()
@@ -131,7 +131,7 @@ func (s *Server) syncForClient(ctx context.Context, abort func(), user string, o
 		return nil
 	}}
 	for n := range databases {
-		g := guest{user, "db" + strconv.Itoa(n), 2}
+		g := guest{User: user, DB: "db" + strconv.Itoa(n), Proto: 2}
 		life, end := context.WithCancel(ctx)
 		o, f, err := s.openAnywhere(life, g, false)
 		if f != nil {
