@@ -163,7 +163,9 @@ func (v *Volume) dial(ctx context.Context, unanswered bool) (replay.Link, error)
 		return replay.Link{}, err
 	}
 	epochs, _ := c.Attached()
-	return replay.Link{Conn: c, Epoch: epochs.Primary, Since: epochs.Since}, nil
+	return replay.Link{
+		Conn: c, Epoch: epochs.Primary, Since: epochs.Since, Sole: epochs.Role == nbd.SoleWriter, Shared: epochs.Role == nbd.SharedWriter,
+	}, nil
 }
 
 // connect tries each gateway once. Unanswered changes are ended by the gateway that has them,

@@ -378,6 +378,10 @@ type Head struct {
 	// Since is the epoch from which on every owner had it from one that left it clean:
 	// what one of them acknowledged, even from memory, is there. 0: not known.
 	Since atoll.Epoch `json:"since,omitempty"`
+	// SoleWriter is the only client that has changed a volume since a moment when all its writes
+	// were durable; zero if there is none. A program that does not know the field drops it when it
+	// acquires the medium, and so voids it.
+	SoleWriter atoll.UUID `json:"sole_writer,omitzero"`
 	// Manifest is the last manifest written; nil before the first.
 	Manifest *BlockRef `json:"manifest,omitempty"`
 	// Next is the ordinal that the next segment gets.

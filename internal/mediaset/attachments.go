@@ -68,15 +68,17 @@ func newAttachments() *attachments { return &attachments{turn: make(chan struct{
 func (s *attachments) live() []*nbd.Session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.sessions = slices.DeleteFunc(s.mu.sessions, func(c *nbd.Session) bool {
-		select {
-		case <-c.Ended:
-			return true
-		default:
-			return false
-		}
-	})
+	s.mu.sessions = slices.DeleteFunc(s.mu.sessions, ended)
 	return slices.Clone(s.mu.sessions)
+}
+
+func ended(c *nbd.Session) bool {
+	select {
+	case <-c.Ended:
+		return true
+	default:
+		return false
+	}
 }
 
 // find returns an attachment's session, nil if it has none.
@@ -95,7 +97,9 @@ func (o *Handle) Connected(id atoll.UUID) bool { return o.attached.find(id) != n
 // ReconnectAttachments makes the block devices connect again, by which they learn a new size.
 func (o *Handle) ReconnectAttachments() {
 	for _, c := range o.attached.live() {
-		c.Hangup()
+		if !c.Gateway {
+			c.Hangup()
+		}
 	}
 }
 
@@ -220,7 +224,7 @@ func (o *Handle) fence(ctx context.Context, id atoll.UUID) (fenced []Attachment,
 }
 
 // WhileDetached runs fn, which replaces or cuts off a medium's data, unless the medium is
-// attached writable: then it is ErrBusy.
+// attached writable: then it is ErrBusy. No earlier write is replayed afterwards.
 func (v *Set) WhileDetached(ctx context.Context, o *Handle, fn func() error) error {
 	if o.Medium.Info().Kind != catalog.KindVolume {
 		return fn()
@@ -229,6 +233,10 @@ func (v *Set) WhileDetached(ctx context.Context, o *Handle, fn func() error) err
 		if list := Attachments(rec); len(list) > 0 {
 			return o.errAttached(list[0])
 		}
+		if err := o.writers.begin(ctx); err != nil {
+			return err
+		}
+		defer o.writers.end()
 		return fn()
 	})
 }
@@ -265,7 +273,10 @@ func (v *Set) Connect(ctx context.Context, o *Handle, c *nbd.Session) (nbd.Epoch
 	if h.Epoch == epochs.Primary && h.Since != 0 {
 		epochs.Since = h.Since
 	}
-	return epochs, v.withAttachments(ctx, o, func(rec catalog.Medium) error {
+	if !c.Release {
+		o.writers.awaitReplay(ctx, c.ID)
+	}
+	err = v.withAttachments(ctx, o, func(rec catalog.Medium) error {
 		if c.Release {
 			if _, err := o.fence(ctx, c.ID); err != nil {
 				return err
@@ -288,4 +299,8 @@ func (v *Set) Connect(ctx context.Context, o *Handle, c *nbd.Session) (nbd.Epoch
 		o.attached.mu.sessions = append(o.attached.mu.sessions, c)
 		return nil
 	})
+	if err == nil {
+		epochs.Role = o.writers.connect(ctx, c)
+	}
+	return epochs, err
 }

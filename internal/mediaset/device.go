@@ -22,6 +22,8 @@ type Device struct {
 	// state tells the versions there are.
 	state func() medium.State
 	room  *allowance // nil for versions, which nobody writes
+	// writers is nil for versions too.
+	writers *writers
 }
 
 var (
@@ -44,6 +46,12 @@ func (d *Device) Write(ctx context.Context, b *host.Buffer, p []byte, off int64,
 			return err
 		}
 	}
+	if d.writers != nil {
+		if err := d.writers.begin(ctx); err != nil {
+			return err
+		}
+		defer d.writers.end()
+	}
 	begun := time.Now()
 	err := d.Volume.Write(ctx, b, p, off, fua)
 	d.ops.write.Observe(time.Since(begun).Seconds())
@@ -55,15 +63,35 @@ func (d *Device) Flush(ctx context.Context) error {
 	begun := time.Now()
 	err := d.Volume.Flush(ctx)
 	d.ops.flush.Observe(time.Since(begun).Seconds())
+	if d.writers != nil {
+		d.writers.flushed(ctx)
+	}
 	return err
 }
 
 // Discard implements nbd.Device.
 func (d *Device) Discard(ctx context.Context, off, n int64, fua bool) error {
+	if d.writers != nil {
+		if err := d.writers.begin(ctx); err != nil {
+			return err
+		}
+		defer d.writers.end()
+	}
 	begun := time.Now()
 	err := d.Volume.Discard(ctx, off, n, fua)
 	d.ops.discard.Observe(time.Since(begun).Seconds())
 	return err
+}
+
+// Zero implements nbd.Device.
+func (d *Device) Zero(ctx context.Context, off, n int64, punch, fua bool) error {
+	if d.writers != nil {
+		if err := d.writers.begin(ctx); err != nil {
+			return err
+		}
+		defer d.writers.end()
+	}
+	return d.Volume.Zero(ctx, off, n, punch, fua)
 }
 
 // Contexts implements nbd.Versioned.

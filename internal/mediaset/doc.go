@@ -13,5 +13,12 @@
 //     silence, a crash, or the loss of the lease (imports.go).
 //   - Set's mutex is held for memory work only.
 //
+// Invariants of a volume's sole writer (writers.go):
+//
+//   - Y1: a client enters the head as the sole writer only after a flush during which no change
+//     ran. So every acknowledged write that is not durable is its own.
+//   - Y2: no change of anybody else begins, nor a restore, until the head has lost that entry.
+//   - Y3: a session that was displaced changes nothing more.
+//
 // The package neither authorizes nor forwards: callers do that first.
 package mediaset

@@ -54,6 +54,7 @@ type Handle struct {
 	done   atomic.Int64  // of them, when they were last counted
 
 	attached *attachments
+	writers  *writers
 
 	// Guarded by Set.mu.
 	refs    int
@@ -294,7 +295,7 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 		})
 		v.ClearGarbage(ctx, rec.ID) // only now does the pool count it
 		if err == nil {
-			o.Medium, o.room = m, newAllowance(o, rec)
+			o.Medium, o.room, o.writers = m, newAllowance(o, rec), newWriters(m, o.Volume, mode)
 			if err = tidyImports(ctx, o); err == nil {
 				o.Inside.room = o.room
 				err = o.Inside.open(ctx, v, o.Volume, rec)
@@ -313,7 +314,7 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 	if err == nil {
 		o.Limits = qos.New()
 		v.ApplyLimits(o, m.Info())
-		o.Raw = &Device{Volume: o.Volume, ops: v.ops, state: o.State, room: o.room}
+		o.Raw = &Device{Volume: o.Volume, ops: v.ops, state: o.State, room: o.room, writers: o.writers}
 		o.Dev = nbd.Limited(o.Raw, o.Limits)
 		v.ops.open.Observe(time.Since(begun).Seconds())
 	}

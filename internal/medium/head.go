@@ -153,7 +153,7 @@ func sealedAt(h catalog.Head, seg atoll.SegmentID) int {
 // sameHead reports whether two heads say the same, apart from their revision.
 func sameHead(a, b catalog.Head) bool {
 	same := a.Medium == b.Medium && a.Epoch == b.Epoch && a.Process == b.Process && a.Clean == b.Clean && a.Since == b.Since && a.Next == b.Next &&
-		slices.Equal(a.Unsealed, b.Unsealed) && slices.Equal(a.Dropped, b.Dropped) &&
+		a.SoleWriter == b.SoleWriter && slices.Equal(a.Unsealed, b.Unsealed) && slices.Equal(a.Dropped, b.Dropped) &&
 		fromBlockRef(a.Manifest) == fromBlockRef(b.Manifest)
 	return same && slices.EqualFunc(a.Sealed, b.Sealed, func(x, y catalog.Sealed) bool {
 		return x.Seg == y.Seg && x.Lane == y.Lane && x.Length == y.Length && slices.Equal(x.Unverified, y.Unverified)

@@ -67,6 +67,12 @@ func (o *owner) put(h catalog.Head) {
 // ends with ctx or after atoll.RequestTimeout, and what happened is then
 // unknown until the next change reads it.
 func (o *owner) change(ctx context.Context, step func(catalog.Head) (catalog.Head, error)) error {
+	return o.write(ctx, false, step)
+}
+
+// write is change. With always it also writes a head that seems unchanged, and so overrides
+// an earlier change whose outcome is unknown.
+func (o *owner) write(ctx context.Context, always bool, step func(catalog.Head) (catalog.Head, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
 	defer cancel()
 	if err := acquire(ctx, o.sem); err != nil {
@@ -79,7 +85,7 @@ func (o *owner) change(ctx context.Context, step func(catalog.Head) (catalog.Hea
 		if err != nil {
 			return err
 		}
-		if want = o.as(want); sameHead(old, want) {
+		if want = o.as(want); !always && sameHead(old, want) {
 			return nil
 		}
 		got, err := o.catalog.SwapHead(ctx, want, added(old, want)...)

@@ -44,7 +44,16 @@ type Link struct {
 	Epoch atoll.Epoch
 	// Since is the epoch from which on no acknowledged write was lost.
 	Since atoll.Epoch
+	// Sole says that no other client has changed the volume since the writes in the log.
+	Sole bool
+	// Shared says that the writes of this connection could never be replayed. Each is made durable
+	// instead.
+	Shared bool
 }
+
+// ErrOvertaken fails a device for good: its unflushed writes may be lost, and a replay could
+// overwrite newer data.
+var ErrOvertaken = fmt.Errorf("the primary died with unflushed writes, and another client has changed the volume since: %w", atoll.ErrIO)
 
 // Options configure a device. Only Dial is required.
 type Options struct {
@@ -178,14 +187,15 @@ func (d *Device) apply(ctx context.Context, c Change) error {
 	if err := d.log.Admit(ctx, &c); err != nil {
 		return err
 	}
+	kept := false
 	err := d.retry(ctx, func(l *link) error {
 		err := l.send(ctx, c)
-		if err == nil {
+		if kept = err == nil && !l.Shared; kept {
 			d.log.Keep(&c) // before the call counts as returned (A4)
 		}
 		return err
 	})
-	if err != nil {
+	if !kept {
 		d.log.Drop(&c)
 	}
 	return err

@@ -20,7 +20,9 @@
 //     sees to that.
 //   - A4: the log is replayed only when every call on the previous connection has returned.
 //     So a flush that succeeded has removed its writes, and they never land over newer ones.
+//   - A5: the log is not replayed once a primary has said that another client may have written.
+//     It is flushed then, or the device fails if its writes may be lost already.
 //
-// The package assumes that no other client writes a range while this one has an unflushed
-// write to it: a replay would overwrite that client's data.
+// A primary without epochs cannot tell of other clients. Writes to it are made durable one by
+// one, but a log from an earlier primary is replayed there.
 package replay

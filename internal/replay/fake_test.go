@@ -25,6 +25,8 @@ type cluster struct {
 	refuse       error // the answer to Dial
 	flushErr     error
 	delay        time.Duration         // added to each request
+	overtaken    bool                  // another client has written
+	shared       bool                  // and goes on
 	older        float64               // the share of connections without epochs
 	applied      func(off int, b byte) // is told each byte that is stored
 }
@@ -65,9 +67,9 @@ func (c *cluster) dial(_ context.Context, unanswered bool) (Link, error) {
 	c.dials++
 	c.conn = &fakeConn{c: c, number: c.dials, epoch: c.epoch, size: int64(len(c.memory)), done: make(chan struct{})}
 	if c.rng.Float64() < c.older {
-		return Link{Conn: c.conn}, nil
+		return Link{Conn: c.conn, Shared: true}, nil
 	}
-	return Link{Conn: c.conn, Epoch: c.epoch, Since: c.since}, nil
+	return Link{Conn: c.conn, Epoch: c.epoch, Since: c.since, Sole: !c.overtaken, Shared: c.shared}, nil
 }
 
 // The faults. The lock is held.
@@ -159,13 +161,15 @@ func (f *fakeConn) ReadAt(ctx context.Context, p []byte, off int64) error {
 	return err
 }
 
-func (f *fakeConn) WriteAt(ctx context.Context, p []byte, off int64, _ bool) error {
+func (f *fakeConn) WriteAt(ctx context.Context, p []byte, off int64, fua bool) error {
 	p = append([]byte(nil), p...)
 	return f.call(ctx, func() error {
 		if int(off)+len(p) > len(f.c.memory) {
 			return atoll.ErrNoSpace
 		}
-		f.c.store(p, int(off))
+		if f.c.store(p, int(off)); fua {
+			copy(f.c.disk, f.c.memory)
+		}
 		return nil
 	})
 }

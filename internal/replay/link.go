@@ -50,7 +50,7 @@ func (d *Device) newLink(conn Link, stall time.Duration) *link {
 }
 
 func (l *link) send(ctx context.Context, c Change) error {
-	err := c.Send(ctx, l.Conn)
+	err := c.Send(ctx, l.Conn, l.Shared)
 	if err != nil && !final(err) {
 		l.unanswered.Store(true)
 	}
@@ -111,6 +111,7 @@ func (d *Device) watch(l *link, stall time.Duration) {
 // reconnection is what keepConnected carries from one connection to the next.
 type reconnection struct {
 	epoch      atoll.Epoch // whose primary had the effect of the whole log; 0 if none is known
+	overtaken  bool        // another client may have written since the writes in the log
 	unanswered bool
 	stall      time.Duration
 }
@@ -147,7 +148,7 @@ func (d *Device) reconnect(r *reconnection) *link {
 			d.o.Log.Info("connection restored", "epoch", l.Epoch, "replayed", replayed, "dur", time.Since(begun))
 			return l
 		}
-		if d.o.Fatal != nil && errors.Is(err, d.o.Fatal) {
+		if errors.Is(err, ErrOvertaken) || d.o.Fatal != nil && errors.Is(err, d.o.Fatal) {
 			d.o.Log.Error("device failed; detach it", "err", err)
 			d.fail(err)
 			break
@@ -166,23 +167,14 @@ func (d *Device) connect(r *reconnection) (l *link, replayed int, err error) {
 		return nil, 0, err
 	}
 	l = d.newLink(conn, r.stall)
-	if intact := l.Since != 0 && l.Since <= r.epoch && r.epoch <= l.Epoch; !intact {
-		r.epoch = 0 // a part of the log may undo later writes
-		replayed, err = d.log.Replay(func(c Change) error {
-			ctx, cancel := context.WithTimeout(d.life, d.o.Timeout)
-			defer cancel()
-			l.sent.Add(1)
-			return d.finish(l, l.send(ctx, c))
-		})
-		if final(err) { // as on a full volume: waiting will not help
-			d.mu.Lock()
-			d.mu.cause, d.mu.failAt = err, time.Time{}
-			d.mu.wake()
-			d.mu.Unlock()
-		}
+	if replayed, err = d.catchUp(r, l); final(err) { // as on a full volume: waiting will not help
+		d.mu.Lock()
+		d.mu.cause, d.mu.failAt = err, time.Time{}
+		d.mu.wake()
+		d.mu.Unlock()
 	}
 	if err == nil {
-		r.epoch, err = l.Epoch, d.publish(l)
+		err = d.publish(l)
 	}
 	if err != nil {
 		d.drop(l, err)
@@ -190,6 +182,43 @@ func (d *Device) connect(r *reconnection) (l *link, replayed int, err error) {
 		return nil, 0, err
 	}
 	return l, replayed, nil
+}
+
+// catchUp replays the log if its writes may be lost, and empties it if they could not be replayed
+// later (A5).
+func (d *Device) catchUp(r *reconnection, l *link) (replayed int, err error) {
+	call := func(request func(context.Context) error) error {
+		ctx, cancel := context.WithTimeout(d.life, d.o.Timeout)
+		defer cancel()
+		l.sent.Add(1)
+		return d.finish(l, request(ctx))
+	}
+	_, empty := d.log.End()
+	r.overtaken = !empty && (r.overtaken || l.Epoch != 0 && !l.Sole)
+	intact := l.Since != 0 && l.Since <= r.epoch && r.epoch <= l.Epoch
+	if !intact {
+		if r.overtaken {
+			return 0, ErrOvertaken
+		}
+		r.epoch = 0
+		replayed, err = d.log.Replay(func(c Change) error {
+			return call(func(ctx context.Context) error { return l.send(ctx, c) })
+		})
+		if err != nil {
+			return 0, err
+		}
+	}
+	r.epoch = l.Epoch
+	mustEmpty := r.overtaken || l.Shared && !empty
+	if mustEmpty || l.Sole && !intact { // the flush also tells the primary that the replay is over
+		if err := call(l.Flush); err == nil {
+			d.log.Clear()
+			r.overtaken = false
+		} else if mustEmpty || !final(err) {
+			return 0, err
+		}
+	}
+	return replayed, nil
 }
 
 // publish gives a connection to the requests, unless it has ended meanwhile.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -49,15 +50,15 @@ type Writer interface {
 	Trim(ctx context.Context, off, n int64, fua bool) error
 }
 
-// Send makes the change, without FUA.
-func (c Change) Send(ctx context.Context, w Writer) error {
+// Send makes the change.
+func (c Change) Send(ctx context.Context, w Writer, fua bool) error {
 	switch c.Kind {
 	case Write:
-		return w.WriteAt(ctx, c.Data, c.Off, false)
+		return w.WriteAt(ctx, c.Data, c.Off, fua)
 	case Trim:
-		return w.Trim(ctx, c.Off, c.N, false)
+		return w.Trim(ctx, c.Off, c.N, fua)
 	}
-	return w.Zero(ctx, c.Off, c.N, true, false)
+	return w.Zero(ctx, c.Off, c.N, true, fua)
 }
 
 func (c Change) overlaps(o Change) bool { return c.Off < o.Off+o.N && o.Off < c.Off+c.N }
@@ -232,27 +233,56 @@ func (l *Log) setFlushErr(err error) {
 	l.mu.wake()
 }
 
-// Replay sends the changes in order and returns their number. Those that follow one another go
-// out together as long as none overlap. Nothing may change the log meanwhile (A4).
+// Replay writes the effect of the changes and returns their number. Each byte is sent once, with
+// its last value, so a replay that is cut short undoes nothing. Nothing may change the log
+// meanwhile (A4).
 func (l *Log) Replay(send func(Change) error) (int, error) {
 	l.mu.Lock()
 	all := l.mu.changes
 	l.mu.Unlock()
-	for rest := all; len(rest) > 0; {
-		n := 1
-		for n < min(len(rest), replayDepth) && !slices.ContainsFunc(rest[:n], rest[n].overlaps) {
-			n++
+	g, failed := errgroup.WithContext(context.Background())
+	g.SetLimit(replayDepth)
+	for _, c := range effect(all) {
+		if failed.Err() != nil {
+			break
 		}
-		var g errgroup.Group
-		for _, c := range rest[:n] {
-			g.Go(func() error { return send(c) })
-		}
-		if err := g.Wait(); err != nil {
-			return 0, err
-		}
-		rest = rest[n:]
+		g.Go(func() error { return send(c) })
+	}
+	if err := g.Wait(); err != nil {
+		return 0, err
 	}
 	return len(all), nil
+}
+
+// effect returns the parts of changes that no later one covers. They have no Buf.
+func effect(changes []Change) (parts []Change) {
+	type span struct{ from, to int64 }
+	var covered []span // ascending, and apart from each other
+	for _, c := range slices.Backward(changes) {
+		at, end := c.Off, c.Off+c.N
+		first := sort.Search(len(covered), func(i int) bool { return covered[i].to >= at })
+		last, merged := first, span{at, end}
+		for ; last < len(covered) && covered[last].from <= end; last++ {
+			s := covered[last]
+			if at < s.from {
+				parts = append(parts, c.part(at, s.from))
+			}
+			at, merged = s.to, span{min(merged.from, s.from), max(merged.to, s.to)}
+		}
+		if at < end {
+			parts = append(parts, c.part(at, end))
+		}
+		covered = slices.Replace(covered, first, last, merged)
+	}
+	return parts
+}
+
+func (c Change) part(from, to int64) Change {
+	part := Change{Kind: c.Kind, Off: from, N: to - from}
+	if c.Kind == Write {
+		part.Data = c.Data[from-c.Off : to-c.Off]
+	}
+	return part
 }
 
 // monitor is a mutex with a condition whose waits can be cancelled.

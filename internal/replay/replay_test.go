@@ -219,6 +219,80 @@ func TestNoReplayWithoutLoss(t *testing.T) {
 	})
 }
 
+func TestNoReplayOverAnotherClient(t *testing.T) {
+	overtake := func(c *cluster) {
+		copy(c.memory, "hers")
+		copy(c.disk, "hers")
+		c.overtaken = true
+	}
+	t.Run("fails if writes may be lost", func(t *testing.T) {
+		bubble(t, Options{}, func(t *testing.T, c *cluster, d *Device) {
+			put(t, d, "mine")
+			c.locked(func() { overtake(c); c.crash() })
+			for range 2 {
+				if err := d.Flush(t.Context()); !errors.Is(err, ErrOvertaken) || string(c.memory[:4]) != "hers" {
+					t.Errorf("flush: %v; the volume holds %q", err, c.memory)
+				}
+				time.Sleep(time.Minute)
+			}
+		})
+	})
+	t.Run("also after a later promotion", func(t *testing.T) {
+		bubble(t, Options{}, func(t *testing.T, c *cluster, d *Device) {
+			put(t, d, "mine")
+			c.locked(func() { overtake(c); c.flushErr = atoll.ErrUnavailable; c.cut() })
+			time.Sleep(time.Second)
+			c.locked(func() { c.overtaken, c.flushErr = false, nil; c.crash() })
+			if err := d.Flush(t.Context()); !errors.Is(err, ErrOvertaken) {
+				t.Errorf("flush: %v", err)
+			}
+		})
+	})
+	t.Run("goes on if the primary still had them", func(t *testing.T) {
+		bubble(t, Options{}, func(t *testing.T, c *cluster, d *Device) {
+			put(t, d, "mine")
+			c.locked(func() { overtake(c); c.shared = true; c.cut() })
+			get(t, d, 4)
+			c.locked(c.crash)
+			if got := get(t, d, 4); got != "hers" {
+				t.Errorf("read %q", got)
+			}
+			put(t, d, "0123456789abcdef")
+			c.locked(c.crash)
+			if got := get(t, d, 16); got != "0123456789abcdef" {
+				t.Errorf("read %q after a shared write", got)
+			}
+		})
+	})
+}
+
+// A replay gives the result of the changes, and sends no byte twice.
+func TestEffect(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 2))
+	for range 2000 {
+		var changes []Change
+		want, got := make([]byte, 24), make([]byte, 24)
+		for i := range rng.IntN(12) {
+			off := rng.IntN(len(want))
+			data := make([]byte, 1+rng.IntN(min(8, len(want)-off)))
+			for j := range data {
+				data[j] = byte(1 + 8*i + j)
+			}
+			changes = append(changes, Change{Off: int64(off), N: int64(len(data)), Data: data})
+			copy(want[off:], data)
+		}
+		for _, c := range effect(changes) {
+			if c.N == 0 || !bytes.Equal(got[c.Off:][:c.N], make([]byte, c.N)) {
+				t.Fatalf("of %v, %v is empty or overlaps another part", changes, c)
+			}
+			copy(got[c.Off:], c.Data)
+		}
+		if !bytes.Equal(got, want) {
+			t.Fatalf("%v give %v, want %v", changes, got, want)
+		}
+	}
+}
+
 func TestWritethroughKeepsNothing(t *testing.T) {
 	bubble(t, Options{Writethrough: true}, func(t *testing.T, c *cluster, d *Device) {
 		put(t, d, "mine")

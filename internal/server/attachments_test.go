@@ -78,6 +78,7 @@ func TestAttachments(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, string){
 		"generations": a.testGenerations, "failover": a.testFailover, "exclusive": a.testExclusive, "busy": a.testBusy,
 		"slot": a.testSlot, "readonly": a.testReadOnly, "resize": a.testResize, "refusals": a.testRefusals,
+		"shared": a.testShared,
 	} {
 		t.Run(name, func(t *testing.T) {
 			create(t, a.gateway, name, "writeback")
@@ -122,11 +123,21 @@ func (a attached) testFailover(t *testing.T, name string) {
 	}
 	// The primary loses its cache, and the volume is opened again.
 	writeText(t, v, "again")
-	o, _ := hosted(a.primary, name)
-	o.Medium.Doubt()
-	o.Volume.Abort()
-	a.primary.volumes.Drop(o)
+	loseCache(t, a.primary, name)
 	readText(t, v, "again")
+}
+
+// Of two devices that write in turn, neither replays over the other.
+func (a attached) testShared(t *testing.T, name string) {
+	one, two := a.open(t, name, attach.Options{Host: "one"}), a.open(t, name, attach.Options{Host: "two"})
+	for range 3 { // by then both make each write durable
+		writeText(t, one, "older")
+		writeText(t, two, "newer")
+	}
+	readText(t, one, "newer")
+	loseCache(t, a.primary, name)
+	readText(t, one, "newer")
+	readText(t, two, "newer")
 }
 
 func (a attached) testExclusive(t *testing.T, name string) {

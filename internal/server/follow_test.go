@@ -58,14 +58,13 @@ func TestFollowerRetries(t *testing.T) {
 			t.Errorf("read %q, %v, want the later write", got, err)
 		}
 	})
-	t.Run("after a refusal that comes when others have moved on", func(t *testing.T) {
+	t.Run("after a refusal by a primary that has left", func(t *testing.T) {
 		f := remoteFollower(t, first, second, "late")
 		moved := false
 		err := f.Change(ctx, func(at *nbdfront.Spot) error {
 			if !moved {
 				moved = true
 				moveTo(t, first, "late", first)
-				read(t, f, "\x00")
 			}
 			return at.Write(ctx, nil, []byte("late"), 0, false)
 		})
@@ -96,8 +95,11 @@ func TestFollowerRetries(t *testing.T) {
 			t.Errorf("the follower has left its primary: %v", err)
 		}
 	})
-	t.Run("not when the primary has dropped unflushed writes", func(t *testing.T) {
+	t.Run("not when the primary has dropped another client's writes", func(t *testing.T) {
 		f := remoteFollower(t, first, second, "dropped")
+		if err := dialNBD(t, second, "dropped").WriteAt(ctx, []byte("lost"), 0, false); err != nil {
+			t.Fatal(err)
+		}
 		o, _ := hosted(second, "dropped")
 		o.Medium.Doubt()
 		second.volumes.Drop(o)

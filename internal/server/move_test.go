@@ -187,12 +187,13 @@ func TestFollowTheDead(t *testing.T) {
 	ctx := t.Context()
 	for _, cache := range []string{"writethrough", "writeback"} {
 		create(t, first, cache, cache)
-		if err := dialNBD(t, second, cache).WriteAt(ctx, []byte(cache), 0, false); err != nil {
-			t.Fatal(err)
-		}
+		dialNBD(t, second, cache)
 	}
 	through, back := dialNBD(t, first, "writethrough"), dialNBD(t, first, "writeback")
 	for _, name := range []string{"writethrough", "writeback"} {
+		if err := dialNBD(t, second, name).WriteAt(ctx, []byte(name), 0, false); err != nil {
+			t.Fatal(err)
+		}
 		o, _ := hosted(second, name)
 		takeOver(t, first, o)
 	}
@@ -207,14 +208,18 @@ func TestFollowTheDead(t *testing.T) {
 	want(t, back.ReadAt(ctx, p, 0), atoll.ErrUnreachable)
 }
 
-// A write whose answer was lost with its owner is not made again; one that was never sent is.
+// Beside another writer, a write whose answer was lost with its owner is not made again; one that
+// was never sent is.
 func TestWriteAtTheDead(t *testing.T) {
 	first, second := pair(t, Options{})
 	ctx := t.Context()
 	follow := func(name string) *nbdfront.Follower {
 		create(t, first, name, "writethrough")
-		dialNBD(t, second, name)
+		other := dialNBD(t, second, name)
 		dialNBD(t, first, name)
+		if err := other.WriteAt(ctx, []byte("other"), 0, false); err != nil {
+			t.Fatal(err)
+		}
 		o, _ := hosted(second, name)
 		return first.nbd.FollowerOf(o.ID)
 	}

@@ -151,8 +151,12 @@ func (d door) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, erro
 	if err != nil {
 		return nil, nbd.Info{}, explain(err)
 	}
-	if c := nbd.SessionOf(ctx); c != nil {
-		return d.s.openAttached(ctx, r, forwarded, c)
+	session := nbd.SessionOf(ctx)
+	if session != nil && session.Gateway && !forwarded {
+		return nil, nbd.Info{}, fmt.Errorf("only a server of the cluster connects as a gateway: %w", atoll.ErrDenied)
+	}
+	if session != nil && !session.Gateway {
+		return d.s.openAttached(ctx, r, forwarded, session)
 	}
 	vol, version, _ := mediaset.SplitName(r.Name)
 	if version == "" && !forwarded { // the clients of a volume share a follower, which opens it
@@ -173,7 +177,14 @@ func (d door) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, erro
 	case version != "":
 		return local.Device, local.Info, nil
 	}
-	return local.Device, nbd.Info{Name: r.Name, Description: mediaset.Describe(local.Rec, 0)}, nil
+	info := nbd.Info{Name: r.Name, Description: mediaset.Describe(local.Rec, 0)}
+	if session == nil {
+		local.Open.AwaitReplay(ctx)
+	} else if info.Epochs, err = d.s.env.Media.Connect(ctx, local.Open, session); err != nil {
+		local.Leave()
+		return nil, nbd.Info{}, err
+	}
+	return local.Device, info, nil
 }
 
 // Release implements nbd.Exports.

@@ -19,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/replay"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/settings"
 )
@@ -30,14 +31,14 @@ import (
 //
 // That is right only if nothing that was acknowledged is lost, as the clients do not see
 // that anything happened: an owner that dies takes with it what a writeback volume had in
-// memory. The head tells (catalog.Head.Since). After such an end the clients are
+// memory. The head tells (catalog.Head.Since). After such an end the follower replays those
+// writes if it is the volume's sole writer (replay.go). Otherwise the clients are
 // disconnected, and know as from a disk that lost power.
 //
-// A change is retried only if it is known not to have happened: it was never sent, or the
-// owner refused it and then closed the volume cleanly. One whose reply was lost may have been
-// made, and others may have read and overwritten it since. Its clients are disconnected, by
-// which they know that the outcome is unknown. So when a connection breaks with no change
-// under way, the follower may also reconnect to the same owner.
+// A change is retried if it is known not to have happened: it was never sent, or the owner
+// refused it and then closed the volume cleanly. One whose reply was lost may have been made,
+// and others may have read and overwritten it since. Only a sole writer retries that. Else its
+// clients are disconnected, by which they know that the outcome is unknown.
 
 const (
 	// followFor is how long calls wait for the next owner.
@@ -58,6 +59,7 @@ type Follower struct {
 	seeks  chan struct{} // room for one: whoever looks where the volume is
 	Lost   atomic.Bool   // it does not follow any more
 	users  int           // guarded by followers.mu
+	replayer
 }
 
 // Spot is where a follower has its volume.
@@ -67,6 +69,11 @@ type Spot struct {
 	owner *catalog.Process // nil: this server
 	Gone  func() bool      // whether it is known to be of no more use
 	leave func()
+
+	role    nbd.Role     // that the primary gave
+	replays bool         // changes are ordered, and kept if the primary is remote
+	tenure  uint64       // equal for spots between which nobody else has changed the volume
+	session *nbd.Session // under which changes are made at this server, or nil
 }
 
 var (
@@ -101,6 +108,8 @@ func (fs *followers) open(ctx context.Context, rec catalog.Medium, export string
 		f := fs.mu.by[key]
 		if f == nil {
 			f = &Follower{set: fs, Rec: rec, export: export, seeks: make(chan struct{}, 1)}
+			f.writethrough = settings.Of(rec).Cache == settings.Writethrough
+			f.life, f.end = context.WithCancel(fs.life)
 			fs.mu.by[key] = f
 		}
 		f.users++
@@ -157,7 +166,11 @@ func (fs *followers) release(f *Follower) {
 		delete(fs.mu.devs, f.dev)
 	}
 	fs.mu.Unlock()
-	if at := f.At.Load(); last && at != nil {
+	if !last {
+		return
+	}
+	f.stopReplayer()
+	if at := f.At.Load(); at != nil {
 		at.leave()
 	}
 }
@@ -172,7 +185,8 @@ func (fs *followers) find(dev nbd.Device) *Follower {
 // next returns where to make a call again that failed at a spot, nil if nowhere. While the
 // volume moves it waits.
 func (f *Follower) next(ctx context.Context, at *Spot, err error) *Spot {
-	moved := errors.Is(err, atoll.ErrClosed) || errors.Is(err, atoll.ErrFenced) || at.owner != nil && connectionLost(err)
+	moved := errors.Is(err, atoll.ErrClosed) || errors.Is(err, atoll.ErrFenced) || errors.Is(err, nbd.ErrReconnect) ||
+		at.owner != nil && connectionLost(err)
 	if !moved || ctx.Err() != nil {
 		return nil
 	}
@@ -188,22 +202,36 @@ func (f *Follower) next(ctx context.Context, at *Spot, err error) *Spot {
 	return to
 }
 
-// Change makes a call that changes data, and retries it only where it did not happen.
+// Change makes a call that changes data, and retries it only where that is safe. It is not
+// replayed.
 func (f *Follower) Change(ctx context.Context, call func(*Spot) error) error {
+	return f.change(ctx, func(*Spot) error { return nil }, call)
+}
+
+// change is Change, and runs prepare before each attempt.
+func (f *Follower) change(ctx context.Context, prepare, call func(*Spot) error) error {
+	maybeApplied := false
 	for at := f.At.Load(); ; {
+		if err := prepare(at); err != nil {
+			return err
+		}
 		sent, err := at.send(call)
 		if err == nil {
 			return nil
 		}
-		if sent && !answered(err) && (errors.Is(err, atoll.ErrUnreachable) || errors.Is(err, atoll.ErrClosed)) {
-			f.giveUp(fmt.Errorf("the reply to a change was lost: %w", err))
-			return err
+		lost := sent && !answered(err) && (errors.Is(err, atoll.ErrUnreachable) || errors.Is(err, atoll.ErrClosed))
+		var to *Spot
+		if !lost || at.replays {
+			to = f.next(ctx, at, err)
 		}
-		to := f.next(ctx, at, err)
 		if to == nil {
+			if lost {
+				f.giveUp(fmt.Errorf("the reply to a change was lost: %w", err))
+			}
 			return err
 		}
-		if sent && !f.leftInOrder(ctx, at) {
+		maybeApplied = maybeApplied || lost || sent && !errors.Is(err, nbd.ErrReconnect) && !f.leftInOrder(ctx, at)
+		if maybeApplied && to.tenure != at.tenure {
 			f.giveUp(fmt.Errorf("it is unknown whether the previous primary applied a change: %w", err))
 			return err
 		}
@@ -263,11 +291,12 @@ func (f *Follower) Seek(ctx context.Context, last *Spot, cause error) (*Spot, er
 	begun := time.Now()
 	err := f.follows(ctx, last, cause, begun)
 	var at *Spot
-	for pause := 5 * time.Millisecond; err == nil; pause = min(2*pause, 200*time.Millisecond) {
-		if at, err = f.connect(ctx); err == nil {
+	for pause := 5 * time.Millisecond; err == nil; pause = min(2*pause, 100*time.Millisecond) {
+		if at, err = f.resume(ctx, last); err == nil {
 			break
 		}
-		if moves := errors.Is(err, atoll.ErrUnreachable) || errors.Is(err, atoll.ErrClosed) || errors.Is(err, atoll.ErrFenced); !moves {
+		moves := errors.Is(err, atoll.ErrUnreachable) || errors.Is(err, atoll.ErrClosed) || errors.Is(err, atoll.ErrFenced)
+		if errors.Is(err, errDied) || !moves && (last == nil || !passing(err)) {
 			break
 		}
 		select {
@@ -281,10 +310,6 @@ func (f *Follower) Seek(ctx context.Context, last *Spot, cause error) (*Spot, er
 	}
 	if err != nil {
 		return nil, err
-	}
-	if last != nil && !f.durable(last) && !f.leftInOrder(ctx, last) { // connecting may have been a takeover
-		at.leave()
-		return nil, f.errDied()
 	}
 	f.settle(at, last)
 	return at, nil
@@ -336,11 +361,19 @@ func (f *Follower) giveUp(err error) {
 // durable reports whether the clients lose nothing when the owner of a spot dies. Those of
 // this server's own volumes are disconnected in any case (drop).
 func (f *Follower) durable(at *Spot) bool {
-	return settings.Of(f.Rec).Cache == settings.Writethrough && at.owner != nil
+	return f.writethrough && at.owner != nil
 }
 
+var errDied = fmt.Errorf("died with unflushed writes: %w", atoll.ErrFenced)
+
 func (f *Follower) errDied() error {
-	return fmt.Errorf("the primary of volume %q died with unflushed writes: %w", f.Rec.Name, atoll.ErrFenced)
+	return fmt.Errorf("the primary of volume %q %w", f.Rec.Name, errDied)
+}
+
+// passing reports whether an error may end with a failover, as of a controller that died with
+// the primary.
+func passing(err error) bool {
+	return errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrTimeout) || errors.Is(err, nbd.ErrReconnect)
 }
 
 // errStayed says that a primary which seemed to be gone has only replaced its session.
@@ -358,23 +391,25 @@ func (f *Follower) follows(ctx context.Context, last *Spot, cause error, begun t
 	s, durable, lost := f.set.s, f.durable(last), connectionLost(cause)
 	for pause := 2 * time.Millisecond; ; pause = min(2*pause, 50*time.Millisecond) {
 		h, err := s.env.Catalog.Head(ctx, f.Rec.ID)
-		if err != nil {
+		if err != nil && !passing(err) {
 			return err
 		}
 		_, alive := s.env.Catalog.State().Processes[h.Process]
+		sole := last.replays && last.owner != nil && h.SoleWriter == f.id
 		switch {
+		case err != nil:
 		case h.Clean || h.Epoch > last.epoch:
-			if durable || h.Since != 0 && h.Since <= last.epoch {
+			if durable || sole || h.Since != 0 && h.Since <= last.epoch {
 				return nil
 			}
 			return f.errDied()
-		case !alive && durable && lost:
+		case !alive && (durable && lost || sole):
 			return nil // this server takes it over, or finds who does
 		case !alive, lost && time.Since(begun) > reconnectFor:
 			return fmt.Errorf("the primary of volume %q is gone: %w", f.Rec.Name, atoll.ErrUnreachable)
 		case lost:
 			return nil // it has the volume as before, for example after a stall
-		case cause == nil && last.owner != nil && last.Gone():
+		case errors.Is(cause, nbd.ErrReconnect), last.owner != nil && last.Gone():
 			return nil
 		case cause == nil && last.owner != nil && s.env.Catalog.State().Processes[h.Process].Wire == last.owner.Wire:
 			return errStayed
@@ -393,8 +428,9 @@ type openSpot struct {
 	*mediaset.Handle
 }
 
-// connect opens the volume here, or at the server that has it.
-func (f *Follower) connect(ctx context.Context) (*Spot, error) {
+// connect opens the volume here, or at the server that has it. fromRemote says that the follower
+// has had a remote primary until now.
+func (f *Follower) connect(ctx context.Context, fromRemote bool) (*Spot, error) {
 	s := f.set.s
 	h, err := s.env.Catalog.Head(ctx, f.Rec.ID)
 	if err != nil {
@@ -407,16 +443,32 @@ func (f *Follower) connect(ctx context.Context) (*Spot, error) {
 	}
 	if owner == nil {
 		o := local.Open
-		return &Spot{
+		at := &Spot{
 			Device: &openSpot{o.Dev, o}, epoch: o.Medium.Epoch(), leave: local.Leave,
 			Gone: func() bool { return !o.Medium.Valid() },
-		}, nil
+		}
+		if !fromRemote {
+			o.AwaitReplay(ctx)
+		} else if err := f.connectHere(ctx, at, o); err != nil {
+			local.Leave()
+			return nil, err
+		}
+		return at, nil
 	}
-	far, err := f.set.dial(ctx, owner, owner.Rec.Name+strings.TrimPrefix(f.export, f.Rec.Name))
+	var options nbd.DialOptions
+	if !strings.Contains(f.export, "@@") {
+		options.Attachment = f.nextAttachment(!fromRemote)
+	}
+	far, err := f.set.dialWith(ctx, owner, owner.Rec.Name+strings.TrimPrefix(f.export, f.Rec.Name), options)
 	if err != nil {
 		return nil, err
 	}
-	return &Spot{Device: far, epoch: h.Epoch, owner: &owner.Process, leave: far.close, Gone: far.Ended}, nil
+	far.life = f.life
+	epochs, _ := far.Attached()
+	return &Spot{
+		Device: far, epoch: cmp.Or(epochs.Primary, h.Epoch), owner: &owner.Process, leave: far.close, Gone: far.Ended,
+		role: epochs.Role, replays: epochs.Role != nbd.SharedWriter,
+	}, nil
 }
 
 // Size implements nbd.Device.
@@ -437,13 +489,14 @@ func (f *Follower) Read(ctx context.Context, p []byte, off int64) (err error) {
 
 // Write implements nbd.Device.
 func (f *Follower) Write(ctx context.Context, b *host.Buffer, p []byte, off int64, fua bool) error {
-	return f.Change(ctx, func(at *Spot) error { return at.Write(ctx, b, p, off, fua) })
+	c := replay.Change{Kind: replay.Write, Off: off, N: int64(len(p)), Data: p, Buf: b}
+	return f.apply(ctx, c, fua, func(at *Spot) error { return at.Write(at.bind(ctx), b, p, off, fua) })
 }
 
 // Flush implements nbd.Device.
 func (f *Follower) Flush(ctx context.Context) (err error) {
 	for at := f.At.Load(); at != nil; at = f.next(ctx, at, err) {
-		if err = at.Flush(ctx); err == nil {
+		if _, err = at.send(func(at *Spot) error { return f.flushAt(ctx, at) }); err == nil {
 			return nil
 		}
 	}
@@ -452,12 +505,14 @@ func (f *Follower) Flush(ctx context.Context) (err error) {
 
 // Discard implements nbd.Device.
 func (f *Follower) Discard(ctx context.Context, off, n int64, fua bool) error {
-	return f.Change(ctx, func(at *Spot) error { return at.Discard(ctx, off, n, fua) })
+	c := replay.Change{Kind: replay.Trim, Off: off, N: n}
+	return f.apply(ctx, c, fua, func(at *Spot) error { return at.Discard(at.bind(ctx), off, n, fua) })
 }
 
 // Zero implements nbd.Device.
 func (f *Follower) Zero(ctx context.Context, off, n int64, punch, fua bool) error {
-	return f.Change(ctx, func(at *Spot) error { return at.Zero(ctx, off, n, punch, fua) })
+	c := replay.Change{Kind: replay.Zero, Off: off, N: n}
+	return f.apply(ctx, c, fua, func(at *Spot) error { return at.Zero(at.bind(ctx), off, n, punch, fua) })
 }
 
 // Prefetch implements nbd.Device.
@@ -522,6 +577,8 @@ type farDevice struct {
 	set    *followers
 	owner  *route.Remote
 	export string
+	life   context.Context // of its calls
+	closed chan struct{}   // closed after close, when no change runs
 	mu     struct {
 		sync.Mutex
 		told    map[string]*nbd.Client // by what they can tell of it
@@ -557,7 +614,7 @@ func (fs *followers) dialWith(ctx context.Context, owner *route.Remote, export s
 	if err != nil {
 		return nil, err
 	}
-	f := &farDevice{Client: c, set: fs, owner: owner, export: export}
+	f := &farDevice{Client: c, set: fs, owner: owner, export: export, life: fs.life, closed: make(chan struct{})}
 	f.mu.told = map[string]*nbd.Client{}
 	f.size.Store(c.Size())
 	return f, nil
@@ -592,8 +649,10 @@ func (f *farDevice) endChange() {
 func (f *farDevice) close() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.mu.closing = true
-	f.closeIfIdle()
+	if !f.mu.closing {
+		f.mu.closing = true
+		f.closeIfIdle()
+	}
 }
 
 // closeIfIdle carries out close when it is time. f.mu is held.
@@ -605,6 +664,7 @@ func (f *farDevice) closeIfIdle() {
 		_ = c.Close() // what is under way only reads, and is retried
 	}
 	_ = f.Client.Close()
+	close(f.closed)
 }
 
 // Size implements nbd.Device.
@@ -615,30 +675,30 @@ func (f *farDevice) ReadOnly() bool { return f.Features().ReadOnly }
 
 // Read implements nbd.Device.
 func (f *farDevice) Read(_ context.Context, p []byte, off int64) error {
-	return f.ReadAt(f.set.life, p, off)
+	return f.ReadAt(f.life, p, off)
 }
 
 // Write implements nbd.Device.
 func (f *farDevice) Write(_ context.Context, _ *host.Buffer, p []byte, off int64, fua bool) error {
-	return f.WriteAt(f.set.life, p, off, fua)
+	return f.WriteAt(f.life, p, off, fua)
 }
 
 // Flush implements nbd.Device.
-func (f *farDevice) Flush(context.Context) error { return f.Client.Flush(f.set.life) }
+func (f *farDevice) Flush(context.Context) error { return f.Client.Flush(f.life) }
 
 // Discard implements nbd.Device.
 func (f *farDevice) Discard(_ context.Context, off, n int64, fua bool) error {
-	return f.Trim(f.set.life, off, n, fua)
+	return f.Trim(f.life, off, n, fua)
 }
 
 // Zero implements nbd.Device.
 func (f *farDevice) Zero(_ context.Context, off, n int64, punch, fua bool) error {
-	return f.Client.Zero(f.set.life, off, n, punch, fua)
+	return f.Client.Zero(f.life, off, n, punch, fua)
 }
 
 // Prefetch implements nbd.Device.
 func (f *farDevice) Prefetch(_ context.Context, off, n int64) error {
-	return f.Cache(f.set.life, off, n)
+	return f.Cache(f.life, off, n)
 }
 
 // Extents implements nbd.Device.

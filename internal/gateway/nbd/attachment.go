@@ -15,12 +15,16 @@ import (
 //
 //	option 0x61744f41, before GO:
 //	  volume id (64 bits), attachment id (128), generation (64), flags (32)
-//	  flags: 1 read-only, 2 recorded in the catalog, 4 remove that record
+//	  flags: 1 read-only, 2 recorded in the catalog, 4 remove that record,
+//	    8 a gateway for its plain clients, 16 become the sole writer now if there is none
 //	  reply ACK
 //	replies to GO:
-//	  information 0x614f: the primary's epoch (64), and the epoch since which no
-//	    acknowledged write was lost (64); sent only if the primary checks generations
+//	  information 0x614f: the primary's epoch (64), the epoch since which no
+//	    acknowledged write was lost (64), role (8): 0 shared, 1 new, 2 sole writer;
+//	    sent only if the primary checks generations
 //	  error 0xe1744f41: the attachment was fenced or removed
+//	reply to a change:
+//	  ESHUTDOWN with a text that ends in " [RECONNECT]": not applied; the role has changed
 //
 // All numbers are big-endian.
 const (
@@ -31,9 +35,12 @@ const (
 	attachReadOnly = 1
 	attachRecorded = 2
 	attachRelease  = 4
+	attachGateway  = 8
+	attachClaim    = 16
+	attachFlags    = 31 // all of them
 
 	attachBytes = 36
-	epochsBytes = 16
+	epochsBytes = 17
 )
 
 // ErrDetached refuses an attachment for good. It is an atoll.ErrFenced.
@@ -44,7 +51,28 @@ type detachedError struct{}
 func (detachedError) Error() string { return "the attachment was fenced" }
 func (detachedError) Unwrap() error { return atoll.ErrFenced }
 
-// Attachment identifies one connection of a block device.
+// ErrReconnect refuses a change, without effect, because the client's Role is out of date. It is
+// an atoll.ErrConflict.
+var ErrReconnect error = reconnectError{}
+
+type reconnectError struct{}
+
+func (reconnectError) Error() string { return "the volume's writers have changed" }
+func (reconnectError) Unwrap() error { return atoll.ErrConflict }
+
+// Role tells a client what it may replay. It holds for one connection.
+type Role uint8
+
+const (
+	// SharedWriter may replay nothing: neither earlier changes nor those of this connection.
+	SharedWriter Role = iota
+	// NewWriter may not replay earlier changes. It is the sole writer from its first change on.
+	NewWriter
+	// SoleWriter is the only client that has changed the volume since it was a NewWriter.
+	SoleWriter
+)
+
+// Attachment identifies one connection of a block device, or of a gateway.
 type Attachment struct {
 	// Volume is opened in the place of the export's name, which may have been reused.
 	Volume atoll.MediumID
@@ -56,12 +84,18 @@ type Attachment struct {
 	Recorded bool
 	// Release removes it from the record. The answer to that is ErrDetached.
 	Release bool
+	// Gateway says that the client is a server which forwards for plain clients.
+	Gateway bool
+	// Claim makes it the sole writer before its first change, if the volume has none. The reply may
+	// be lost, so the role of a later connection then says nothing about earlier ones.
+	Claim bool
 }
 
 // Epochs tell an attachment whether the writes that it has not flushed are still there.
 type Epochs struct {
 	Primary atoll.Epoch // 0: the server does not check generations
 	Since   atoll.Epoch // what was acknowledged in this epoch or a later one is not lost
+	Role    Role
 }
 
 // Session is an attachment's connection as Exports.Open sees it.
@@ -71,11 +105,19 @@ type Session struct {
 	Hangup func()
 	// Ended is closed when no request of the connection runs any more, nor will.
 	Ended <-chan struct{}
+	// State is for Exports.Open to set, and for its device to read.
+	State any
 }
 
 type sessionKey struct{}
 
-// SessionOf returns the attachment for which Exports.Open is called, nil for a plain client.
+// WithSession returns a context whose SessionOf is s.
+func WithSession(ctx context.Context, s *Session) context.Context {
+	return context.WithValue(ctx, sessionKey{}, s)
+}
+
+// SessionOf returns the attachment for which Exports.Open or a device is called, nil for a plain
+// client.
 func SessionOf(ctx context.Context) *Session {
 	s, _ := ctx.Value(sessionKey{}).(*Session)
 	return s
@@ -83,7 +125,9 @@ func SessionOf(ctx context.Context) *Session {
 
 func appendAttachment(p []byte, a Attachment) []byte {
 	var flags uint32
-	for flag, set := range map[uint32]bool{attachReadOnly: a.ReadOnly, attachRecorded: a.Recorded, attachRelease: a.Release} {
+	for flag, set := range map[uint32]bool{
+		attachReadOnly: a.ReadOnly, attachRecorded: a.Recorded, attachRelease: a.Release, attachGateway: a.Gateway, attachClaim: a.Claim,
+	} {
 		if set {
 			flags |= flag
 		}
@@ -101,8 +145,9 @@ func parseAttachment(p []byte) (a Attachment, ok bool) {
 	a = Attachment{
 		Volume: atoll.MediumID(binary.BigEndian.Uint64(p)), ID: atoll.UUID(p[8:24]), Generation: binary.BigEndian.Uint64(p[24:]),
 		ReadOnly: flags&attachReadOnly != 0, Recorded: flags&attachRecorded != 0, Release: flags&attachRelease != 0,
+		Gateway: flags&attachGateway != 0, Claim: flags&attachClaim != 0,
 	}
-	return a, a.Volume != 0 && !a.ID.IsZero() && flags&^(attachReadOnly|attachRecorded|attachRelease) == 0
+	return a, a.Volume != 0 && !a.ID.IsZero() && flags&^attachFlags == 0
 }
 
 // optionAttach notes the attachment that GO is to open the export for.
@@ -127,11 +172,16 @@ func (c *conn) sendEpochs(opt uint32, e Epochs) error {
 	}
 	out := binary.BigEndian.AppendUint16(nil, infoEpochs)
 	out = binary.BigEndian.AppendUint64(out, uint64(e.Primary))
-	return c.reply(opt, repInfo, binary.BigEndian.AppendUint64(out, uint64(e.Since)))
+	out = binary.BigEndian.AppendUint64(out, uint64(e.Since))
+	return c.reply(opt, repInfo, append(out, byte(e.Role)))
 }
 
 func parseEpochs(p []byte) Epochs {
-	return Epochs{Primary: atoll.Epoch(binary.BigEndian.Uint64(p)), Since: atoll.Epoch(binary.BigEndian.Uint64(p[8:]))}
+	e := Epochs{Primary: atoll.Epoch(binary.BigEndian.Uint64(p)), Since: atoll.Epoch(binary.BigEndian.Uint64(p[8:]))}
+	if role := Role(p[16]); role <= SoleWriter {
+		e.Role = role
+	}
+	return e
 }
 
 // AwaitGone waits for the requests that lost connections still run on a device (N4). It is

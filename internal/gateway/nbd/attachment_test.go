@@ -17,7 +17,7 @@ func TestAttachmentBytes(t *testing.T) {
 	if got, ok := parseAttachment(p); hex.EncodeToString(p) != golden || !ok || got != a {
 		t.Errorf("%x is read as %+v, %t", p, got, ok)
 	}
-	for _, bad := range [][]byte{nil, p[1:], make([]byte, attachBytes), append(p[:attachBytes-1:attachBytes-1], 8)} {
+	for _, bad := range [][]byte{nil, p[1:], make([]byte, attachBytes), append(p[:attachBytes-1:attachBytes-1], 32)} {
 		if _, ok := parseAttachment(bad); ok {
 			t.Errorf("%x is taken", bad)
 		}

@@ -25,7 +25,7 @@ type DialOptions struct {
 	NoStructured bool
 	// Share asks a server of the same machine to share memory, for Fetch.
 	Share bool
-	// Attachment, if set, is told to the server, and no metadata contexts are asked for.
+	// Attachment, if set, is told to the server. Only that of a gateway asks for metadata contexts.
 	Attachment *Attachment
 	// GreetTimeout, if set, bounds the connection and the greeting, which a server that runs
 	// finishes at once.
@@ -232,7 +232,8 @@ func (d *dialer) choose() (p proposal, err error) {
 		if p.attached, err = d.ask(optAttach, appendAttachment(nil, *a), nil); err != nil {
 			return p, err
 		}
-	} else if p.structured {
+	}
+	if a := d.o.Attachment; p.structured && (a == nil || a.Gateway) {
 		if err = d.setContexts(&p); err != nil {
 			return p, err
 		}

@@ -22,6 +22,7 @@ type kindCode struct {
 // for FAST_ZERO, EOVERFLOW only for reads that are too large.
 func kindCodes() []kindCode {
 	return []kindCode{
+		{ErrReconnect, errnoShutdown, repPolicy, "RECONNECT"},
 		{atoll.ErrInvalid, errnoInval, repInvalid, "INVALID"},
 		{atoll.ErrNotExist, errnoIO, repUnknown, "NOT_EXIST"},
 		{atoll.ErrExist, errnoIO, repPolicy, "EXIST"},

@@ -346,7 +346,7 @@ func (c *conn) open(name string) (Info, error) {
 			return Info{}, err
 		}
 	}
-	dev, info, err := c.s.o.Exports.Open(context.WithValue(ctx, sessionKey{}, c.neg.session), name)
+	dev, info, err := c.s.o.Exports.Open(WithSession(ctx, c.neg.session), name)
 	if err != nil {
 		return Info{}, err
 	}
@@ -358,6 +358,9 @@ func (c *conn) open(name string) (Info, error) {
 		info.Name = name
 	}
 	info.Size, info.ReadOnly = dev.Size(), info.ReadOnly || dev.ReadOnly()
+	if c.neg.session != nil {
+		c.ctx = WithSession(c.ctx, c.neg.session)
+	}
 	c.attach(name, dev, info)
 	return info, nil
 }

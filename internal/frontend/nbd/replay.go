@@ -1,0 +1,226 @@
+package nbd
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"math"
+	"sync"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/replay"
+)
+
+// A follower connects to a remote primary as a block device does, with an id and a generation, and
+// keeps its clients' unflushed writes in a log. If the next primary says that the follower is still
+// the sole writer, then the log has every write that can have been lost, and nothing newer is there
+// to overwrite. Both hold for all clients of the volume, so a flush that succeeds after the replay
+// also covers the connections at other gateways.
+//
+// Changes that overlap take turns, so one that is retried cannot pass a later one.
+
+// replayer is the part of a Follower that outlives a primary's death.
+type replayer struct {
+	life context.Context // ends with the last client
+	end  context.CancelFunc
+
+	writethrough bool // nothing needs to be kept
+
+	// Guarded by Follower.seeks. id, log and memory are set before the first Spot that needs them.
+	id         atoll.UUID
+	generation uint64
+	tenure     uint64
+	log        *replay.Log
+	memory     *budget.Part // nil without a budget
+	flusher    sync.WaitGroup
+}
+
+// logMemory is a log's part of the budget.
+type logMemory struct{ *budget.Part }
+
+// Limit implements replay.Memory.
+func (m logMemory) Limit() int64 { return min(m.Part.Limit(), replay.MaxLogBytes) }
+
+// startReplayer makes the log and flushes it in the background, which is also how a follower with
+// idle clients finds out that it must replay.
+func (f *Follower) startReplayer(at *Spot) {
+	var memory replay.Memory = replay.Fixed(replay.MaxLogBytes)
+	if f.durable(at) {
+		memory = replay.Fixed(math.MaxInt64) // it only orders changes
+	} else if share := f.set.s.env.Memory.Share(budget.ReplayLogs); share != nil {
+		f.memory = share.Join(nil)
+		memory = logMemory{f.memory}
+	}
+	f.log = replay.NewLog(memory)
+	f.flusher.Go(func() { f.log.FlushInBackground(f.life.Done(), func() error { return f.Flush(f.life) }) })
+}
+
+// stopReplayer gives up the unflushed writes when the last client has left.
+func (f *Follower) stopReplayer() {
+	f.end()
+	f.flusher.Wait()
+	if f.log != nil {
+		f.log.Clear()
+	}
+	if f.memory != nil {
+		f.memory.Leave()
+	}
+}
+
+// Unflushed reports whether the follower keeps writes for a replay.
+func (f *Follower) Unflushed() bool {
+	if at := f.At.Load(); at == nil || !at.replays {
+		return false
+	}
+	_, empty := f.log.End()
+	return !empty
+}
+
+func (f *Follower) nextAttachment(claim bool) *nbd.Attachment {
+	if f.generation++; f.generation == 1 {
+		rand.Read(f.id[:])
+	}
+	return &nbd.Attachment{Volume: f.Rec.ID, ID: f.id, Generation: f.generation, Gateway: true, Claim: claim}
+}
+
+// connectHere gives a spot at this server a session, if the follower is the sole writer.
+func (f *Follower) connectHere(ctx context.Context, at *Spot, o *mediaset.Handle) error {
+	ended := make(chan struct{})
+	session := &nbd.Session{Attachment: *f.nextAttachment(false), Ended: ended, Hangup: sync.OnceFunc(func() { close(ended) })}
+	epochs, err := f.set.s.env.Media.Connect(ctx, o, session)
+	if err != nil || epochs.Role != nbd.SoleWriter {
+		session.Hangup()
+		return err
+	}
+	leave := at.leave
+	at.role, at.replays, at.session = epochs.Role, true, session
+	at.leave = func() {
+		session.Hangup()
+		leave()
+	}
+	return nil
+}
+
+// bind returns the context for a change at a spot.
+func (at *Spot) bind(ctx context.Context) context.Context {
+	if at.session == nil {
+		return ctx
+	}
+	return nbd.WithSession(ctx, at.session)
+}
+
+// resume connects to the volume's primary, and returns it once it has every write that was
+// acknowledged at last. last may be nil.
+func (f *Follower) resume(ctx context.Context, last *Spot) (*Spot, error) {
+	fromRemote := last != nil && last.owner != nil
+	if fromRemote { // nothing may change the log from here on
+		far := last.Device.(*farDevice)
+		far.close()
+		select {
+		case <-far.closed:
+		case <-ctx.Done():
+			return nil, fmt.Errorf("wait for changes to volume %q at its last primary: %w", f.Rec.Name, atoll.ErrTimeout)
+		}
+	}
+	at, err := f.connect(ctx, fromRemote)
+	if err != nil {
+		return nil, err
+	}
+	if !fromRemote || at.role != nbd.SoleWriter {
+		f.tenure++
+	}
+	at.tenure = f.tenure
+	if err := f.catchUp(ctx, at, last); err != nil {
+		at.leave()
+		return nil, err
+	}
+	switch {
+	case f.log == nil && at.replays:
+		f.startReplayer(at)
+	case f.log != nil && (at.owner == nil || at.tenure != last.tenure):
+		f.log.Clear() // the primary has these writes, and they can never be replayed
+	}
+	return at, nil
+}
+
+// catchUp replays the log if a primary since last has died.
+func (f *Follower) catchUp(ctx context.Context, at, last *Spot) error {
+	if last == nil || f.durable(last) || f.leftInOrder(ctx, last) {
+		return nil
+	}
+	if at.tenure != last.tenure || !last.replays {
+		return f.errDied()
+	}
+	ctx = at.bind(ctx)
+	n, err := f.log.Replay(func(c replay.Change) error { return c.Send(ctx, deviceWriter{at.Device}, false) })
+	if err == nil {
+		err = f.flushAt(ctx, at)
+	}
+	if err != nil {
+		return fmt.Errorf("replay writes to volume %q: %w", f.Rec.Name, err)
+	}
+	f.set.s.env.Log.Info("unflushed writes replayed", "medium", f.Rec.ID, "name", f.Rec.Name, "writes", n)
+	return nil
+}
+
+// apply makes the change c by a call, and keeps it until it is flushed.
+func (f *Follower) apply(ctx context.Context, c replay.Change, fua bool, call func(*Spot) error) error {
+	var turn *replay.Change // admitted, and neither kept nor dropped
+	err := f.change(ctx, func(at *Spot) error {
+		if turn != nil || !at.replays {
+			return nil
+		}
+		admitted := c // on the heap only here
+		err := f.log.Admit(ctx, &admitted)
+		if err == nil {
+			turn = &admitted
+		}
+		return err
+	}, func(at *Spot) error {
+		if !at.replays || at.owner == nil || f.durable(at) {
+			return call(at)
+		}
+		end, _ := f.log.End()
+		err := call(at)
+		if err == nil && fua { // which a volume carries out by a flush
+			f.log.Trim(end)
+		} else if err == nil {
+			f.log.Keep(turn)
+			turn = nil
+		}
+		return err
+	})
+	if turn != nil {
+		f.log.Drop(turn)
+	}
+	return err
+}
+
+// flushAt flushes the volume and removes from the log what that has made durable.
+func (f *Follower) flushAt(ctx context.Context, at *Spot) error {
+	if !at.replays {
+		return at.Flush(ctx)
+	}
+	end, _ := f.log.End()
+	err := at.Flush(ctx)
+	if err == nil {
+		f.log.Trim(end)
+	}
+	return err
+}
+
+// deviceWriter is a device as a replay.Writer.
+type deviceWriter struct{ nbd.Device }
+
+// WriteAt implements replay.Writer.
+func (d deviceWriter) WriteAt(ctx context.Context, p []byte, off int64, fua bool) error {
+	return d.Write(ctx, nil, p, off, fua)
+}
+
+// Trim implements replay.Writer.
+func (d deviceWriter) Trim(ctx context.Context, off, n int64, fua bool) error {
+	return d.Discard(ctx, off, n, fua)
+}

@@ -1,0 +1,230 @@
+package server
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
+	"github.com/atollstore/atoll/internal/gateway/nbd"
+)
+
+// loseCache ends a volume at its primary as a crash does.
+func loseCache(t *testing.T, primary *Server, name string) {
+	t.Helper()
+	o, ok := hosted(primary, name)
+	if !ok {
+		t.Fatalf("%s is not open at its primary", name)
+	}
+	o.Medium.Doubt()
+	o.Volume.Abort()
+	primary.volumes.Drop(o)
+	<-o.Ended
+}
+
+// replayCluster has plain NBD clients at two gateways, and their volumes at a third server.
+type replayCluster struct{ gateway, other, primary *Server }
+
+func TestGatewayReplays(t *testing.T) {
+	t.Parallel()
+	var r replayCluster
+	r.gateway, r.primary = pair(t, Options{})
+	r.other = start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", r.gateway.cfg.Listen, "--token", token(t, r.gateway, 0)), Options{})
+	for name, test := range map[string]func(*testing.T, string){
+		"unflushed": r.testUnflushed, "idle": r.testIdle, "reader": r.testReader, "elsewhere": r.testFlushElsewhere,
+		"overwritten": r.testOverwritten, "restored": r.testRestored, "unanswered": r.testUnanswered,
+		"busy": r.testBusy, "roles": r.testRoles,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			create(t, r.gateway, name, "writeback")
+			moveTo(t, r.gateway, name, r.primary)
+			test(t, name)
+		})
+	}
+}
+
+func writeAt(t *testing.T, c *nbd.Client, text string, off int64, fua bool) {
+	t.Helper()
+	if err := c.WriteAt(t.Context(), []byte(text), off, fua); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func wantText(t *testing.T, c *nbd.Client, text string) {
+	t.Helper()
+	p := make([]byte, len(text))
+	if err := c.ReadAt(t.Context(), p, 0); err != nil || string(p) != text {
+		t.Errorf("read %q, %v, want %q", p, err, text)
+	}
+}
+
+// A flush on one connection covers what another wrote before the primary died, whichever server
+// takes over. A write with FUA stays above older ones.
+func (r replayCluster) testUnflushed(t *testing.T, name string) {
+	one, two := dialNBD(t, r.gateway, name), dialNBD(t, r.gateway, name)
+	for i, next := range []*Server{r.other, r.gateway} {
+		writeAt(t, one, "aaaaaaaa", 0, false)
+		writeAt(t, one, "bb", 0, true)
+		writeAt(t, one, string(rune('0'+i))+"ccc", 3, false)
+		if err := one.Zero(t.Context(), 4, 2, true, false); err != nil {
+			t.Fatal(err)
+		}
+		loseCache(t, r.primary, name)
+		eventually(t, "the volume has a new primary", func() bool { // the gateway may be taking it over
+			_, err := client(t, next).Volumes.MoveVolume(t.Context(), message(&atollv1.MoveVolumeRequest{Name: name, To: next.apiAddr}))
+			return err == nil
+		})
+		if err := two.Flush(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		wantText(t, two, "bba"+string(rune('0'+i))+"\x00\x00ca")
+		moveTo(t, next, name, r.primary)
+	}
+}
+
+// The gateway replays by itself when its clients send nothing.
+func (r replayCluster) testIdle(t *testing.T, name string) {
+	writeAt(t, dialNBD(t, r.gateway, name), "idle", 0, false)
+	f := r.gateway.nbd.FollowerOf(catalogRecord(t, r.gateway, name).ID)
+	loseCache(t, r.primary, name)
+	eventually(t, "the gateway has replayed, or had flushed", func() bool { return !f.Unflushed() })
+	wantText(t, dialNBD(t, r.other, name), "idle")
+}
+
+// A client that has not written yet goes on, and has what others wrote before it came.
+func (r replayCluster) testReader(t *testing.T, name string) {
+	earlier := dialNBD(t, r.primary, name)
+	writeAt(t, earlier, "early", 0, true)
+	c := dialNBD(t, r.gateway, name)
+	loseCache(t, r.primary, name)
+	wantText(t, c, "early")
+}
+
+// A flush fails where the gateway does not have all lost writes.
+func (r replayCluster) testFlushElsewhere(t *testing.T, name string) {
+	for _, elsewhere := range []*Server{r.primary, r.other} {
+		moveTo(t, r.gateway, name, r.primary)
+		c := dialNBD(t, r.gateway, name)
+		writeAt(t, c, "here", 0, false)
+		writer := dialNBD(t, elsewhere, name)
+		writeAt(t, writer, "there", 0, false)
+		loseCache(t, r.primary, name)
+		if c.Flush(t.Context()) == nil {
+			t.Error("the flush succeeds")
+		}
+	}
+}
+
+func (r replayCluster) testOverwritten(t *testing.T, name string) {
+	c := dialNBD(t, r.gateway, name)
+	writeAt(t, c, "older", 0, false)
+	writeAt(t, dialNBD(t, r.primary, name), "newer", 0, true)
+	loseCache(t, r.primary, name)
+	want(t, c.Flush(t.Context()), atoll.ErrUnreachable)
+	wantText(t, dialNBD(t, r.gateway, name), "newer")
+}
+
+func (r replayCluster) testRestored(t *testing.T, name string) {
+	c, control := dialNBD(t, r.gateway, name), client(t, r.gateway)
+	writeAt(t, c, "saved", 0, false)
+	backup(t, control, "saved", name)
+	writeAt(t, c, "later", 0, false)
+	if _, err := control.Versions.RestoreVersion(t.Context(), message(&atollv1.RestoreVersionRequest{Name: name + "@saved"})); err != nil {
+		t.Fatal(err)
+	}
+	loseCache(t, r.primary, name)
+	want(t, c.Flush(t.Context()), atoll.ErrUnreachable)
+	wantText(t, dialNBD(t, r.gateway, name), "saved")
+}
+
+// The sole writer retries a change whose reply was lost.
+func (r replayCluster) testUnanswered(t *testing.T, name string) {
+	c := dialNBD(t, r.gateway, name)
+	writeAt(t, c, "first", 0, false)
+	calls := 0
+	err := r.gateway.nbd.FollowerOf(catalogRecord(t, r.gateway, name).ID).Change(t.Context(), func(*nbdfront.Spot) error {
+		if calls++; calls > 1 {
+			return nil
+		}
+		loseCache(t, r.primary, name)
+		return atoll.ErrUnreachable
+	})
+	if err != nil || calls != 2 {
+		t.Errorf("made %d times: %v", calls, err)
+	}
+	wantText(t, c, "first")
+}
+
+// Writers that never flush see no error and lose nothing.
+func (r replayCluster) testBusy(t *testing.T, name string) {
+	const writers, blocks = 4, 8
+	var steps [writers]atomic.Uint64
+	var stop atomic.Bool
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop.Store(true)
+	for w := range int64(writers) {
+		c := dialNBD(t, r.gateway, name)
+		wg.Go(func() {
+			stamp := func(n uint64) []byte { return bytes.Repeat(binary.BigEndian.AppendUint64(nil, n), atoll.BlockSize/8) }
+			for n, got := uint64(0), stamp(0); !stop.Load(); n = steps[w].Add(1) {
+				off := (w*blocks + int64(n%blocks)) * atoll.BlockSize
+				err := errors.Join(c.ReadAt(t.Context(), got, off), c.WriteAt(t.Context(), stamp(n), off, false))
+				if err != nil || n >= blocks && !bytes.Equal(got, stamp(n-blocks)) {
+					t.Errorf("writer %d, step %d: read %x: %v", w, n, got[:8], err)
+					return
+				}
+			}
+		})
+	}
+	progress := func() {
+		for w := range steps {
+			goal := steps[w].Load() + 2*blocks
+			eventually(t, "the writers go on", func() bool { return t.Failed() || steps[w].Load() > goal })
+		}
+	}
+	for range 3 {
+		moveTo(t, r.gateway, name, r.primary)
+		progress()
+		loseCache(t, r.primary, name)
+		progress()
+	}
+}
+
+// The primary tells each connection what it may replay, and refuses a displaced one.
+func (r replayCluster) testRoles(t *testing.T, name string) {
+	at := nbd.Attachment{ID: atoll.UUID{1}}
+	connect := func(role nbd.Role) *nbd.Client {
+		t.Helper()
+		at.Generation++
+		c, err := attached{}.dial(t, r.primary, name, at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if e, _ := c.Attached(); e.Role != role {
+			t.Fatalf("connection %d has role %d, want %d", at.Generation, e.Role, role)
+		}
+		return c
+	}
+	connect(nbd.NewWriter)
+	writeAt(t, connect(nbd.NewWriter), "mine", 0, false)
+	connect(nbd.SoleWriter)
+	loseCache(t, r.primary, name)
+	sole := connect(nbd.SoleWriter)
+	if err := sole.Flush(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if err := dialNBD(t, r.other, name).Zero(t.Context(), 0, 4, true, false); err != nil {
+		t.Fatal(err)
+	}
+	if sole.WriteAt(t.Context(), []byte("late"), 0, false) == nil {
+		t.Error("a displaced connection writes")
+	}
+	wantText(t, connect(nbd.SharedWriter), "\x00\x00\x00\x00")
+}
