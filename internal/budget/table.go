@@ -15,7 +15,6 @@ const (
 
 	WriteCache Name = "write-cache"
 	ReadAhead  Name = "read-ahead"
-	ReplayLogs Name = "replay-logs"
 	Memtables  Name = "memtables"
 
 	Blocks         Name = "blocks"
@@ -55,7 +54,6 @@ func table() []row {
 
 		{WriteCache, buffers, 12}, // of volumes and file systems
 		{ReadAhead, buffers, 4},
-		{ReplayLogs, buffers, 6}, // of NBD gateways: unflushed writes to remote primaries
 		{Memtables, buffers, 22}, // of Pebble, in databases and file systems
 
 		{Blocks, cache, 80},

@@ -38,7 +38,7 @@ func TestGatewayReplays(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, string){
 		"unflushed": r.testUnflushed, "idle": r.testIdle, "reader": r.testReader, "elsewhere": r.testFlushElsewhere,
 		"overwritten": r.testOverwritten, "restored": r.testRestored, "unanswered": r.testUnanswered,
-		"busy": r.testBusy, "roles": r.testRoles,
+		"turns": r.testTurns, "busy": r.testBusy, "roles": r.testRoles,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -159,6 +159,17 @@ func (r replayCluster) testUnanswered(t *testing.T, name string) {
 		t.Errorf("made %d times: %v", calls, err)
 	}
 	wantText(t, c, "first")
+}
+
+// Clients at two gateways take the role of sole writer from each other without noticing.
+func (r replayCluster) testTurns(t *testing.T, name string) {
+	one, two := dialNBD(t, r.gateway, name), dialNBD(t, r.other, name)
+	for range 3 {
+		writeAt(t, one, "one", 0, false)
+		wantText(t, two, "one")
+		writeAt(t, two, "two", 0, false)
+		wantText(t, one, "two")
+	}
 }
 
 // Writers that never flush see no error and lose nothing.

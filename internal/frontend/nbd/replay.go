@@ -50,7 +50,7 @@ func (f *Follower) startReplayer(at *Spot) {
 	var memory replay.Memory = replay.Fixed(replay.MaxLogBytes)
 	if f.durable(at) {
 		memory = replay.Fixed(math.MaxInt64) // it only orders changes
-	} else if share := f.set.s.env.Memory.Share(budget.ReplayLogs); share != nil {
+	} else if share := f.set.s.env.Memory.Share(budget.WriteCache); share != nil {
 		f.memory = share.Join(nil)
 		memory = logMemory{f.memory}
 	}

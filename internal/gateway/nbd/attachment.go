@@ -24,7 +24,7 @@ import (
 //	    sent only if the primary checks generations
 //	  error 0xe1744f41: the attachment was fenced or removed
 //	reply to a change:
-//	  ESHUTDOWN with a text that ends in " [RECONNECT]": not applied; the role has changed
+//	  EIO with a text that ends in " [RECONNECT]": not applied; the role has changed
 //
 // All numbers are big-endian.
 const (

@@ -36,6 +36,16 @@ func TestDetachedCrossesTheWire(t *testing.T) {
 	}
 }
 
+// Only that refusal says that a change had no effect, not any conflict.
+func TestReconnectCrossesTheWire(t *testing.T) {
+	for _, sent := range []error{ErrReconnect, atoll.ErrConflict} {
+		got := newServerError("write", errno(sent), tagged(sent, errno(sent)))
+		if !errors.Is(got, atoll.ErrConflict) || errors.Is(got, ErrReconnect) != (sent == ErrReconnect) {
+			t.Errorf("%v arrives as %v", sent, got)
+		}
+	}
+}
+
 func FuzzAttachment(f *testing.F) {
 	f.Add(appendAttachment(nil, Attachment{Volume: 1, ID: atoll.UUID{1}, Release: true}))
 	f.Fuzz(func(t *testing.T, p []byte) {

@@ -22,7 +22,6 @@ type kindCode struct {
 // for FAST_ZERO, EOVERFLOW only for reads that are too large.
 func kindCodes() []kindCode {
 	return []kindCode{
-		{ErrReconnect, errnoShutdown, repPolicy, "RECONNECT"},
 		{atoll.ErrInvalid, errnoInval, repInvalid, "INVALID"},
 		{atoll.ErrNotExist, errnoIO, repUnknown, "NOT_EXIST"},
 		{atoll.ErrExist, errnoIO, repPolicy, "EXIST"},
@@ -45,6 +44,11 @@ func kindCodes() []kindCode {
 		{atoll.ErrTooLarge, errnoInval, repTooBig, "TOO_LARGE"},
 		{atoll.ErrUnsupported, errnoInval, repPlat, "UNSUPPORTED"},
 	}
+}
+
+// taggedCodes adds to kindCodes the errors that have a tag of their own.
+func taggedCodes() []kindCode {
+	return append([]kindCode{{kind: ErrReconnect, tag: "RECONNECT"}}, kindCodes()...)
 }
 
 // errno returns the number that a failed request is answered with.
@@ -80,7 +84,7 @@ func tagged(err error, code uint32) string {
 		text += " (" + h.Hint() + ")"
 	}
 	tag := ""
-	for _, row := range kindCodes() {
+	for _, row := range taggedCodes() {
 		if errors.Is(err, row.kind) {
 			if !errors.Is(kindOf(code), row.kind) {
 				tag = " [" + row.tag + "]"
@@ -93,7 +97,7 @@ func tagged(err error, code uint32) string {
 
 // untag takes a tag off a text. kind is nil if there is none.
 func untag(text string) (rest string, kind error) {
-	for _, row := range kindCodes() {
+	for _, row := range taggedCodes() {
 		if rest, ok := strings.CutSuffix(text, " ["+row.tag+"]"); ok {
 			return rest, row.kind
 		}
