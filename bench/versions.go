@@ -41,6 +41,7 @@ var scenarios = []scenario{
 	{"versions curvefs", (*versionsBench).curvefs},
 	{"repair", (*versionsBench).repair},
 	{"coding", (*versionsBench).coding},
+	{"pauses", (*versionsBench).pauses},
 	{"redis", (*versionsBench).redis},
 	{"mimei", (*versionsBench).mimei},
 	{"keys", (*versionsBench).keys},

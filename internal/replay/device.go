@@ -21,6 +21,9 @@ const (
 	// minPause and maxPause bound the time between attempts.
 	minPause = 2 * time.Millisecond
 	maxPause = 250 * time.Millisecond
+	// failoverPause replaces maxPause during failoverTime, in which a dead primary's lease ends.
+	failoverPause = 50 * time.Millisecond
+	failoverTime  = 2 * atoll.LeaseTTL
 )
 
 // Conn is one connection to the volume. Its methods are called concurrently, and Close makes

@@ -156,6 +156,9 @@ func (d *Device) reconnect(r *reconnection) *link {
 		d.mu.Lock()
 		d.mu.cause = err
 		d.mu.Unlock()
+		if time.Since(begun) < failoverTime {
+			pause = min(pause, failoverPause/2)
+		}
 	}
 	return nil
 }

@@ -1,0 +1,226 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/attach"
+)
+
+// pauseClient writes to a volume of its own, and keeps the longest wait.
+type pauseClient struct {
+	kind, volume string
+	writes       atomic.Int64
+	longest      atomic.Int64
+	err          atomic.Pointer[error]
+}
+
+// run writes a block each millisecond until ctx ends, and flushes every hundredth.
+func (p *pauseClient) run(ctx context.Context, write func([]byte, int64) error, flush func() error) {
+	block := make([]byte, atoll.BlockSize)
+	for n := int64(1); sleep(ctx, time.Millisecond) == nil; n++ {
+		begun := time.Now()
+		block[0] = byte(n) | 1
+		err := write(block, n%1024*atoll.BlockSize)
+		if err == nil && n%100 == 0 {
+			err = flush()
+		}
+		if err != nil {
+			p.err.Store(&err)
+			return
+		}
+		p.longest.Store(max(p.longest.Load(), int64(time.Since(begun))))
+		p.writes.Add(1)
+	}
+}
+
+// settle waits for 200 more writes, and returns the longest wait since the last call.
+func (p *pauseClient) settle(ctx context.Context) (time.Duration, error) {
+	for goal := p.writes.Load() + 200; p.writes.Load() < goal; {
+		if err := p.err.Load(); err != nil {
+			return 0, fmt.Errorf("%s: %w", p.kind, *err)
+		}
+		if err := sleep(ctx, 10*time.Millisecond); err != nil {
+			return 0, err
+		}
+	}
+	return time.Duration(p.longest.Swap(0)), nil
+}
+
+// pauseRun is servers and their clients, which use the first server.
+type pauseRun struct {
+	*versionsBench
+	servers []*cluster
+	clients []*pauseClient
+	wg      sync.WaitGroup
+}
+
+// pauses measures how long writers wait while their volume's primary changes.
+func (b *versionsBench) pauses(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(b.rounds+1)*2*time.Minute)
+	defer cancel()
+	return errors.Join(b.pausesOf(ctx, 1, (*pauseRun).restart), b.pausesOf(ctx, 3, (*pauseRun).failOver))
+}
+
+func (b *versionsBench) pausesOf(ctx context.Context, servers int, round func(*pauseRun, context.Context) error) (err error) {
+	r := &pauseRun{versionsBench: b}
+	defer func() {
+		for _, s := range r.servers {
+			err = errors.Join(err, s.kill(), s.remove())
+		}
+	}()
+	for range servers {
+		if err := r.join(ctx); err != nil {
+			return err
+		}
+	}
+	writing, stop := context.WithCancel(ctx)
+	defer r.wg.Wait()
+	defer stop()
+	if err = r.addDevice(writing); err == nil && servers > 1 {
+		err = r.addPlain(writing)
+	}
+	for i := 0; i < b.rounds && err == nil; i++ {
+		err = round(r, ctx)
+	}
+	return err
+}
+
+func (r *pauseRun) join(ctx context.Context) error {
+	name := "pauses-" + strconv.Itoa(len(r.servers))
+	args := []string{"--host", name} // so that no server has all replicas
+	if len(r.servers) > 0 {
+		token, err := r.servers[0].client.Cluster.CreateToken(ctx, connect.NewRequest(&atollv1.CreateTokenRequest{}))
+		if err != nil {
+			return fmt.Errorf("make a token: %w", err)
+		}
+		args = append(args, "--roles", "controller,node,gateway", "--join", r.servers[0].address(), "--token", token.Msg.Token)
+	}
+	s, err := r.cluster(ctx, name, args...)
+	if err == nil {
+		r.servers = append(r.servers, s)
+	}
+	return err
+}
+
+func (r *pauseRun) addDevice(ctx context.Context) error {
+	p, control := &pauseClient{kind: "device", volume: "device"}, r.servers[0].client
+	if err := r.servers[0].run(ctx, "volume", "create", p.volume, "64M"); err != nil {
+		return err
+	}
+	described, err := control.Volumes.GetVolume(ctx, connect.NewRequest(&atollv1.GetVolumeRequest{Name: p.volume, Open: true}))
+	if err != nil {
+		return err
+	}
+	v, err := attach.Open(ctx, attach.Options{API: control, Volume: described.Msg, Host: "bench", Timeout: time.Minute})
+	if err != nil {
+		return err
+	}
+	r.clients = append(r.clients, p)
+	r.wg.Go(func() {
+		defer v.Close()
+		p.run(ctx, func(block []byte, off int64) error { return v.WriteAt(ctx, block, off) }, func() error { return v.Flush(ctx) })
+	})
+	return nil
+}
+
+func (r *pauseRun) addPlain(ctx context.Context) error {
+	p := &pauseClient{kind: "NBD client", volume: "plain"}
+	c, err := r.servers[0].create(ctx, p.volume, 64<<20, "")
+	if err != nil {
+		return err
+	}
+	r.clients = append(r.clients, p)
+	r.wg.Go(func() {
+		defer c.Close()
+		p.run(ctx, func(block []byte, off int64) error { return c.WriteAt(ctx, block, off, false) }, func() error { return c.Flush(ctx) })
+	})
+	return nil
+}
+
+// measure adds each client's longest wait during an event to the table, less what event returns.
+func (r *pauseRun) measure(ctx context.Context, what string, limit time.Duration, event func() (time.Duration, error)) error {
+	for _, p := range r.clients {
+		if _, err := p.settle(ctx); err != nil {
+			return fmt.Errorf("before %s: %w", what, err)
+		}
+	}
+	excused, err := event()
+	if err != nil {
+		return fmt.Errorf("%s: %w", what, err)
+	}
+	for _, p := range r.clients {
+		longest, err := p.settle(ctx)
+		if err != nil {
+			return fmt.Errorf("%s: %w", what, err)
+		}
+		r.table.add("pause of "+p.kind+": "+what, "ms", goal{most: ms(limit)}, ms(max(longest-excused, 0)))
+	}
+	return nil
+}
+
+// restart restarts a single server.
+func (r *pauseRun) restart(ctx context.Context) error {
+	return r.measure(ctx, "restart, beyond the downtime", time.Second, func() (time.Duration, error) {
+		begun := time.Now()
+		if err := r.servers[0].stop(); err != nil {
+			return 0, err
+		}
+		err := r.servers[0].start(ctx)
+		return time.Since(begun), err
+	})
+}
+
+// failOver moves the volumes to the last server, and stops or kills that.
+func (r *pauseRun) failOver(ctx context.Context) error {
+	primary := r.servers[len(r.servers)-1]
+	move := func() (time.Duration, error) {
+		for _, p := range r.clients {
+			if err := r.servers[0].run(ctx, "move", p.volume, "--to", primary.address()); err != nil {
+				return 0, err
+			}
+		}
+		return 0, nil
+	}
+	for _, end := range []struct {
+		what  string
+		limit time.Duration
+		do    func() error
+	}{{"stopped primary", time.Second, primary.stop}, {"killed primary", 4 * time.Second, primary.kill}} {
+		if err := r.measure(ctx, "move", time.Second, move); err != nil {
+			return err
+		}
+		if err := r.measure(ctx, end.what, end.limit, func() (time.Duration, error) { return 0, end.do() }); err != nil {
+			return err
+		}
+		if err := primary.start(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *cluster) address() string { return "127.0.0.1:" + strconv.Itoa(c.port) }
+
+// kill ends the server as a crash would.
+func (c *cluster) kill() error {
+	if c.cmd == nil {
+		return nil
+	}
+	cmd := c.cmd
+	c.cmd = nil
+	if err := cmd.Process.Kill(); err != nil {
+		return fmt.Errorf("kill the server: %w", err)
+	}
+	_ = cmd.Wait() // it reports the signal
+	return nil
+}
