@@ -11,38 +11,77 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 const forceUsage = "fence the volume's writable block devices first; they fail from then on"
 
 func (a *App) volumeFence() *cobra.Command {
-	return &cobra.Command{
+	var host string
+	cmd := &cobra.Command{
 		Use:   "fence NAME",
 		Short: "Cut off a volume's writable block devices on all machines",
 		Long: `Cut off the writable block devices that "atoll volume attach" made for a volume,
 on all machines. They cannot read or write any more, and their unflushed writes
-may be lost. Use it when a machine has died with the volume attached. Read-only
-devices and other NBD clients are not affected.`,
-		Example: "  atoll volume fence disk1",
+may be lost. Read-only devices and other NBD clients are not affected.
+
+A machine that has died with the volume attached keeps it busy until it is
+fenced. "atoll volume info" lists the machines, and --host fences only one.`,
+		Example: "  atoll volume fence disk1\n  atoll volume fence disk1 --host web3",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name := volumeName(args[0])
+			if host == "" && cmd.Flags().Changed("host") {
+				return client.Usagef("--host is empty; leave it out to fence all machines")
+			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				r, err := c.Volumes.FenceVolume(ctx, connect.NewRequest(&atollv1.FenceVolumeRequest{Name: name}))
+				r, err := fence(ctx, c, name, host)
 				if err != nil {
 					return a.DidYouMean(ctx, c, name, err)
 				}
-				return a.Show(r.Msg, func() {
-					if len(r.Msg.Fenced) == 0 {
+				return a.Show(r, func() {
+					if len(r.Fenced) == 0 {
 						fmt.Fprintf(a.Out, "%s: not attached\n", name)
 					}
-					for _, at := range r.Msg.Fenced {
+					for _, at := range r.Fenced {
 						fmt.Fprintf(a.Out, "%s: fenced on %s\n", name, at.Host)
 					}
 				})
 			})
 		},
 	}
+	cmd.Flags().StringVar(&host, "host", "", "fence only the devices on this machine")
+	return cmd
+}
+
+// fence fences a volume's attachments on a host, or all if that is empty.
+func fence(ctx context.Context, c *api.Client, name, host string) (*atollv1.FenceVolumeResponse, error) {
+	ids := []string{""}
+	if host != "" {
+		v, err := c.Volumes.GetVolume(ctx, connect.NewRequest(&atollv1.GetVolumeRequest{Name: name}))
+		if err != nil {
+			return nil, err
+		}
+		ids = nil
+		for _, at := range v.Msg.Attachments {
+			if at.Host == host {
+				ids = append(ids, at.Id)
+			}
+		}
+		if ids == nil && len(v.Msg.Attachments) > 0 {
+			return nil, api.WithHint(fmt.Errorf("volume %q has no attachment on %q: %w", name, host, atoll.ErrInvalid),
+				fmt.Sprintf("%q lists the machines", "atoll volume info "+name))
+		}
+	}
+	all := &atollv1.FenceVolumeResponse{}
+	for _, id := range ids {
+		r, err := c.Volumes.FenceVolume(ctx, connect.NewRequest(&atollv1.FenceVolumeRequest{Name: name, Id: id}))
+		if err != nil {
+			return nil, err
+		}
+		all.Fenced = append(all.Fenced, r.Msg.Fenced...)
+	}
+	return all, nil
 }
 
 // fenceIfBusy makes a call. With force, if that is refused as busy, it fences the volume's
@@ -69,7 +108,7 @@ func (a *App) hintFenced(name string, fenced []*atollv1.Attachment) {
 // printAttachments adds a volume's writable block devices to its description.
 func (a *App) printAttachments(v *atollv1.Volume) {
 	for _, at := range v.Attachments {
-		text := "on " + at.Host
+		text := "on " + at.Host + ", " + client.Ago(at.Created.AsTime())
 		if at.Exclusive {
 			text += ", exclusive"
 		}
@@ -77,5 +116,8 @@ func (a *App) printAttachments(v *atollv1.Volume) {
 			text += ", not connected"
 		}
 		a.line("attached", "%s", text)
+		if !at.Connected {
+			a.Hint("if %s is dead, clear its record with: atoll volume fence %s --host %s", at.Host, v.Name, at.Host)
+		}
 	}
 }

@@ -182,7 +182,8 @@ func (v *Set) Attach(ctx context.Context, o *Handle, a Attachment, force bool) (
 			}
 		}
 		if len(others)-len(fenced) >= maxAttachments {
-			return api.WithHint(fmt.Errorf("volume %q has %d attachments, which is the limit: %w", o.Name, maxAttachments, atoll.ErrBusy), fenceHint(o.Name))
+			return api.WithHint(fmt.Errorf("volume %q has %d attachments, which is the limit: %w", o.Name, maxAttachments, atoll.ErrBusy),
+				fmt.Sprintf("%q lists them, and says how to clear those of dead machines", "atoll volume info "+o.Name))
 		}
 		return o.storeAttachments(ctx, func(list []Attachment) []Attachment {
 			list = slices.DeleteFunc(list, func(b Attachment) bool {
@@ -245,7 +246,7 @@ func (v *Set) WhileDetached(ctx context.Context, o *Handle, fn func() error) err
 func RequireDetached(rec catalog.Medium) error {
 	if list := Attachments(rec); len(list) > 0 {
 		return api.WithHint(fmt.Errorf("volume %q is attached on %s: %w", rec.Name, list[0].Host, atoll.ErrBusy),
-			fmt.Sprintf("detach it there, or make its device fail with %q", "atoll volume fence "+rec.Name))
+			fmt.Sprintf("detach it there; if that machine is dead, run %q", fenceCommand(rec.Name, list[0])))
 	}
 	return nil
 }
@@ -255,11 +256,12 @@ func (o *Handle) errAttached(a Attachment) error {
 	if !o.Connected(a.ID) {
 		state = " (not connected at the moment)"
 	}
-	return api.WithHint(fmt.Errorf("volume %q is attached on %s%s: %w", o.Name, a.Host, state, atoll.ErrBusy), fenceHint(o.Name))
+	return api.WithHint(fmt.Errorf("volume %q is attached on %s%s: %w", o.Name, a.Host, state, atoll.ErrBusy),
+		fmt.Sprintf("detach it there; if that machine is dead, run %q, or pass --force to make all devices fail", fenceCommand(o.Name, a)))
 }
 
-func fenceHint(name string) string {
-	return fmt.Sprintf("detach it there, or make its device fail with --force or %q", "atoll volume fence "+name)
+func fenceCommand(name string, a Attachment) string {
+	return "atoll volume fence " + name + " --host " + a.Host
 }
 
 // Connect makes a connection its attachment's only one, or releases the attachment if the
