@@ -77,7 +77,7 @@ func TestGuestAttach(t *testing.T) {
 	s.create("disk", diskBytes("ext4"))
 	api := forwardTo(t, s.socket())
 	v := l.boot(t, guestOptions{net: true, modules: netModules, memory: 512,
-		extra: extraImage(t, map[string]string{"/bin/atoll": l.binary}),
+		extra: extraImage(t, map[string]string{"/bin/atoll": l.binary}, "resize2fs"),
 		args: map[string]string{
 			"task": "attach", "net": "1", "server": inGuest(s.nbd), "api": inGuest(api),
 			"apisocket": s.socket(), "nbdsocket": filepath.Join(s.data(), "nbd.sock")}})

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 	"unsafe"
@@ -218,6 +219,9 @@ func (g *guest) serverRestarts(cli func(args ...string) (string, error)) error {
 			return err
 		}
 	}
+	if err := g.growFileSystem(cli); err != nil {
+		return err
+	}
 	if err := errors.Join(detach(), attach()); err != nil {
 		return err
 	}
@@ -227,6 +231,23 @@ func (g *guest) serverRestarts(cli func(args ...string) (string, error)) error {
 		}
 	}
 	return detach()
+}
+
+// growFileSystem grows the mounted ext4 with its volume.
+func (g *guest) growFileSystem(cli func(args ...string) (string, error)) error {
+	sectors, err := strconv.ParseInt(attr("nbd0", "size"), 10, 64)
+	if err != nil {
+		return err
+	}
+	size := sectors*512 + 16<<20
+	if _, err := cli("volume", "resize", "disk", fmt.Sprintf("%dB", size), "--grow-fs"); err != nil {
+		return err
+	}
+	var st unix.Statfs_t
+	if err := unix.Statfs(mountAt, &st); err != nil || int64(st.Blocks)*st.Bsize < size*3/4 {
+		return fmt.Errorf("the file system has %d blocks of %d bytes on a device of %d: %v", st.Blocks, st.Bsize, size, err)
+	}
+	return nil
 }
 
 // partitions writes a partition table, whose partition must come and go with the device.
