@@ -6,7 +6,7 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X main.version=$(VERSION)
 export CGO_ENABLED ?= 0
 
-.PHONY: build demo test test-short test-long compile compile-race race fuzz docs chaos suites suites-redis lint bench bench-files generate packages man clean
+.PHONY: build demo test test-short test-long compile compile-race race fuzz docs chaos chaos-devices suites suites-redis lint bench bench-files generate packages man clean
 
 build:            ## the static binary, bin/atoll
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/atoll ./cmd/atoll
@@ -50,6 +50,9 @@ docs:             ## write the generated pages of the manual again
 CHAOS_TIME ?= 1h
 chaos: packages   ## break a cluster in network namespaces for CHAOS_TIME (needs root)
 	CHAOS_TIME=$(CHAOS_TIME) $(GO) test -count=1 -timeout 0 -v -run TestLong ./e2e/chaos
+
+chaos-devices: packages ## the same for ext4 and XFS on attached volumes, with restarts, kills and moves
+	CHAOS_DEVICES=$(CHAOS_TIME) $(GO) test -count=1 -timeout 0 -v -run TestDevices ./e2e/chaos
 
 suites: build     ## pjdfstest, xfstests, LTP, PostgreSQL and a build by Go on a mount, from the folder ATOLL_SUITES (needs root)
 	@bash scripts/suites.sh
