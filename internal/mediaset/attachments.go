@@ -227,6 +227,11 @@ func (o *Handle) fence(ctx context.Context, id atoll.UUID) (fenced []Attachment,
 // WhileDetached runs fn, which replaces or cuts off a medium's data, unless the medium is
 // attached writable: then it is ErrBusy. No earlier write is replayed afterwards.
 func (v *Set) WhileDetached(ctx context.Context, o *Handle, fn func() error) error {
+	return v.ifDetached(ctx, o, func() error { return o.writers.change(ctx, fn) })
+}
+
+// ifDetached is WhileDetached for an fn that changes no data.
+func (v *Set) ifDetached(ctx context.Context, o *Handle, fn func() error) error {
 	if o.Medium.Info().Kind != catalog.KindVolume {
 		return fn()
 	}
@@ -234,10 +239,6 @@ func (v *Set) WhileDetached(ctx context.Context, o *Handle, fn func() error) err
 		if list := Attachments(rec); len(list) > 0 {
 			return o.errAttached(list[0])
 		}
-		if err := o.writers.begin(ctx); err != nil {
-			return err
-		}
-		defer o.writers.end()
 		return fn()
 	})
 }

@@ -63,7 +63,7 @@ func (d *Device) Flush(ctx context.Context) error {
 	begun := time.Now()
 	err := d.Volume.Flush(ctx)
 	d.ops.flush.Observe(time.Since(begun).Seconds())
-	if d.writers != nil {
+	if err == nil && d.writers != nil {
 		d.writers.flushed(ctx)
 	}
 	return err

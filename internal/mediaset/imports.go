@@ -67,10 +67,10 @@ type stagingNote struct {
 // keeps the way back.
 func (v *Set) Stage(ctx context.Context, o *Handle, rec catalog.Medium, r *atollv1.BeginImportRequest) (*Staging, error) {
 	s := &Staging{ID: NewID(), seen: time.Now(), Begin: time.Now(), Written: o.Volume.Stats().WriteBytes}
-	if err := v.WhileDetached(ctx, o, func() error { return v.claim(ctx, o, s, v.CountClients) }); err != nil {
+	if err := v.ifDetached(ctx, o, func() error { return v.claim(ctx, o, s, v.CountClients) }); err != nil {
 		return nil, err
 	}
-	err := v.prepare(ctx, o, rec, s, r)
+	err := o.writers.change(ctx, func() error { return v.prepare(ctx, o, rec, s, r) })
 	if err != nil {
 		away, cancel := context.WithTimeout(context.WithoutCancel(ctx), CloseTimeout)
 		defer cancel()

@@ -348,6 +348,9 @@ func newStay(i *Inside, rec catalog.Medium, name string, leave func()) (*Stay, e
 // BackUp makes versions of open media at one moment, to which hold belongs if it is
 // not nil.
 func BackUp(ctx context.Context, open []*Handle, opts []volume.BackupOptions, hold func(context.Context) error) (made []medium.Version, err error) {
+	for _, o := range open {
+		o.AwaitReplay(ctx)
+	}
 	vols := make([]*volume.Volume, len(open))
 	for i, o := range open {
 		vols[i] = o.Volume

@@ -28,7 +28,7 @@ const (
 	replayGrace = 2 * time.Second
 	// quietTime is how long a shared writer must be the only one to become the sole writer again.
 	quietTime = 5 * time.Second
-	// claimWait bounds how long a new connection waits for the changes of others.
+	// claimWait bounds how long a new connection waits for the flush of others' writes.
 	claimWait = time.Second
 	// maxDisplaced bounds the memory of who was displaced.
 	maxDisplaced = 64
@@ -89,7 +89,7 @@ func writerOf(ctx context.Context) *writer {
 	return nil
 }
 
-// AwaitReplay holds a new client back, briefly, while the volume lacks writes that its sole
+// AwaitReplay holds a new client or version back, briefly, while the volume lacks writes that its sole
 // writer is expected to replay. It would read old data, and its first change would forfeit them.
 func (o *Handle) AwaitReplay(ctx context.Context) { o.writers.awaitReplay(ctx, atoll.UUID{}) }
 
@@ -143,8 +143,16 @@ func (w *writers) connect(ctx context.Context, s *nbd.Session) nbd.Role {
 	return nbd.NewWriter
 }
 
-// vacant reports whether the sole writer, if any, is neither connected nor a recorded device.
+// vacant reports whether the sole writer, if any, is neither connected, nor a recorded device, nor
+// may still come to replay.
 func (w *writers) vacant() bool {
+	select {
+	case <-w.replayed:
+	default:
+		if time.Since(w.replayBy) < OpenTimeout {
+			return false
+		}
+	}
 	devices := Attachments(w.medium.Info())
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -157,7 +165,7 @@ func (w *writers) vacant() bool {
 func (w *writers) tryClaim(ctx context.Context, c *writer) {
 	brief, cancel := context.WithTimeout(ctx, claimWait)
 	defer cancel()
-	if !w.vacant() || w.running.Acquire(brief, allSlots) != nil {
+	if !w.vacant() || !w.running.TryAcquire(allSlots) {
 		return
 	}
 	defer w.running.Release(allSlots)
@@ -194,6 +202,15 @@ func (w *writers) begin(ctx context.Context) error {
 }
 
 func (w *writers) end() { w.running.Release(1) }
+
+// change runs fn between begin and end.
+func (w *writers) change(ctx context.Context, fn func() error) error {
+	if err := w.begin(ctx); err != nil {
+		return err
+	}
+	defer w.end()
+	return fn()
+}
 
 func (w *writers) acquire(ctx context.Context, slots int64) error {
 	if err := w.running.Acquire(ctx, slots); err != nil {

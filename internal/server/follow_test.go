@@ -30,8 +30,9 @@ func TestFollowerRetries(t *testing.T) {
 		}
 	}
 	cut := func(t *testing.T, f *nbdfront.Follower) {
+		at := f.At.Load()
 		second.volumes.Disconnect(f.Rec.Name)
-		eventually(t, "the connection has ended", f.At.Load().Gone)
+		eventually(t, "the connection has ended", at.Gone)
 	}
 
 	t.Run("not after a lost reply", func(t *testing.T) {

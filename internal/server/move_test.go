@@ -224,7 +224,7 @@ func TestWriteAtTheDead(t *testing.T) {
 		return first.nbd.FollowerOf(o.ID)
 	}
 	busy, idle := follow("busy"), follow("idle")
-	made := 0
+	made, idleAt := 0, idle.At.Load()
 	err := busy.Change(ctx, func(*nbdfront.Spot) error {
 		if made++; made > 1 {
 			return nil
@@ -242,7 +242,7 @@ func TestWriteAtTheDead(t *testing.T) {
 	if err == nil || made != 1 || !busy.Lost.Load() {
 		t.Errorf("made %d times: %v; disconnected: %v", made, err, busy.Lost.Load())
 	}
-	eventually(t, "the connection has ended", func() bool { return idle.At.Load().Gone() })
+	eventually(t, "the connection has ended", idleAt.Gone)
 	if err := idle.Write(ctx, nil, []byte("later"), 0, false); err != nil {
 		t.Errorf("write after the owner's death: %v", err)
 	}

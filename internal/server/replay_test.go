@@ -27,6 +27,17 @@ func loseCache(t *testing.T, primary *Server, name string) {
 	<-o.Ended
 }
 
+// openAt makes a server a volume's primary, also while a gateway is taking it over.
+func openAt(t *testing.T, s *Server, name string) {
+	t.Helper()
+	c := client(t, s)
+	eventually(t, "the volume has moved", func() bool {
+		_, err := c.Volumes.MoveVolume(t.Context(), message(&atollv1.MoveVolumeRequest{Name: name, To: s.apiAddr}))
+		o, ok := hosted(s, name)
+		return err == nil && ok && o.Usable()
+	})
+}
+
 // replayCluster has plain NBD clients at two gateways, and their volumes at a third server.
 type replayCluster struct{ gateway, other, primary *Server }
 
@@ -38,12 +49,11 @@ func TestGatewayReplays(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, string){
 		"unflushed": r.testUnflushed, "idle": r.testIdle, "reader": r.testReader, "elsewhere": r.testFlushElsewhere,
 		"overwritten": r.testOverwritten, "restored": r.testRestored, "unanswered": r.testUnanswered,
-		"turns": r.testTurns, "busy": r.testBusy, "roles": r.testRoles,
+		"late": r.testLateReplay, "turns": r.testTurns, "busy": r.testBusy, "roles": r.testRoles,
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
 			create(t, r.gateway, name, "writeback")
-			moveTo(t, r.gateway, name, r.primary)
+			openAt(t, r.primary, name)
 			test(t, name)
 		})
 	}
@@ -76,15 +86,12 @@ func (r replayCluster) testUnflushed(t *testing.T, name string) {
 			t.Fatal(err)
 		}
 		loseCache(t, r.primary, name)
-		eventually(t, "the volume has a new primary", func() bool { // the gateway may be taking it over
-			_, err := client(t, next).Volumes.MoveVolume(t.Context(), message(&atollv1.MoveVolumeRequest{Name: name, To: next.apiAddr}))
-			return err == nil
-		})
+		openAt(t, next, name)
 		if err := two.Flush(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		wantText(t, two, "bba"+string(rune('0'+i))+"\x00\x00ca")
-		moveTo(t, next, name, r.primary)
+		openAt(t, r.primary, name)
 	}
 }
 
@@ -92,8 +99,9 @@ func (r replayCluster) testUnflushed(t *testing.T, name string) {
 func (r replayCluster) testIdle(t *testing.T, name string) {
 	writeAt(t, dialNBD(t, r.gateway, name), "idle", 0, false)
 	f := r.gateway.nbd.FollowerOf(catalogRecord(t, r.gateway, name).ID)
+	before := f.At.Load()
 	loseCache(t, r.primary, name)
-	eventually(t, "the gateway has replayed, or had flushed", func() bool { return !f.Unflushed() })
+	eventually(t, "the gateway has found the next primary", func() bool { return f.At.Load() != before })
 	wantText(t, dialNBD(t, r.other, name), "idle")
 }
 
@@ -109,7 +117,7 @@ func (r replayCluster) testReader(t *testing.T, name string) {
 // A flush fails where the gateway does not have all lost writes.
 func (r replayCluster) testFlushElsewhere(t *testing.T, name string) {
 	for _, elsewhere := range []*Server{r.primary, r.other} {
-		moveTo(t, r.gateway, name, r.primary)
+		openAt(t, r.primary, name)
 		c := dialNBD(t, r.gateway, name)
 		writeAt(t, c, "here", 0, false)
 		writer := dialNBD(t, elsewhere, name)
@@ -172,6 +180,28 @@ func (r replayCluster) testTurns(t *testing.T, name string) {
 	}
 }
 
+// Neither a reader nor a refused import takes the role from a sole writer that is late.
+func (r replayCluster) testLateReplay(t *testing.T, name string) {
+	at := nbd.Attachment{ID: atoll.UUID{1}, Generation: 1}
+	c, err := attached{}.dial(t, r.primary, name, at)
+	if err != nil {
+		t.Fatal(err)
+	}
+	writeAt(t, c, "mine", 0, false)
+	loseCache(t, r.primary, name)
+	openAt(t, r.primary, name)
+	dialNBD(t, r.other, name)
+	_, err = client(t, r.primary).Versions.BeginImport(t.Context(), message(&atollv1.BeginImportRequest{Name: name, InPlace: true}))
+	want(t, err, atoll.ErrBusy)
+	at.Generation++
+	if c, err = (attached{}).dial(t, r.primary, name, at); err != nil {
+		t.Fatal(err)
+	}
+	if e, _ := c.Attached(); e.Role != nbd.SoleWriter {
+		t.Errorf("its role is %d", e.Role)
+	}
+}
+
 // Writers that never flush see no error and lose nothing.
 func (r replayCluster) testBusy(t *testing.T, name string) {
 	const writers, blocks = 4, 8
@@ -201,7 +231,7 @@ func (r replayCluster) testBusy(t *testing.T, name string) {
 		}
 	}
 	for range 3 {
-		moveTo(t, r.gateway, name, r.primary)
+		openAt(t, r.primary, name)
 		progress()
 		loseCache(t, r.primary, name)
 		progress()

@@ -70,6 +70,7 @@ type Spot struct {
 	Gone  func() bool      // whether it is known to be of no more use
 	leave func()
 
+	since   atoll.Epoch  // as in nbd.Epochs; 0 if the primary has not said
 	role    nbd.Role     // that the primary gave
 	replays bool         // changes are ordered, and kept if the primary is remote
 	tenure  uint64       // equal for spots between which nobody else has changed the volume
@@ -230,7 +231,7 @@ func (f *Follower) change(ctx context.Context, prepare, call func(*Spot) error) 
 			}
 			return err
 		}
-		maybeApplied = maybeApplied || lost || sent && !errors.Is(err, nbd.ErrReconnect) && !f.leftInOrder(ctx, at)
+		maybeApplied = maybeApplied || lost || sent && !errors.Is(err, nbd.ErrReconnect) && !f.intact(ctx, at, to)
 		if maybeApplied && to.tenure != at.tenure {
 			f.giveUp(fmt.Errorf("it is unknown whether the previous primary applied a change: %w", err))
 			return err
@@ -264,6 +265,14 @@ func answered(err error) bool {
 // connectionLost reports whether an error is that of the connection to another server,
 // rather than one that the server had with its nodes.
 func connectionLost(err error) bool { return errors.Is(err, atoll.ErrUnreachable) && !answered(err) }
+
+// intact reports whether the primary of at has all that was acknowledged at last.
+func (f *Follower) intact(ctx context.Context, last, at *Spot) bool {
+	if at.since != 0 {
+		return at.since <= last.epoch
+	}
+	return f.leftInOrder(ctx, last)
+}
 
 // leftInOrder reports whether the owner of a spot is known to have closed the volume.
 func (f *Follower) leftInOrder(ctx context.Context, at *Spot) bool {
@@ -331,6 +340,9 @@ func (f *Follower) settle(at, last *Spot) {
 		at.Device = o.Dev
 	}
 	f.At.Store(at)
+	if far, is := at.Device.(*farDevice); is && at.replays {
+		f.background.Go(func() { f.watch(at, far) })
+	}
 	if last == nil {
 		return
 	}
@@ -467,7 +479,7 @@ func (f *Follower) connect(ctx context.Context, fromRemote bool) (*Spot, error) 
 	epochs, _ := far.Attached()
 	return &Spot{
 		Device: far, epoch: cmp.Or(epochs.Primary, h.Epoch), owner: &owner.Process, leave: far.close, Gone: far.Ended,
-		role: epochs.Role, replays: epochs.Role != nbd.SharedWriter,
+		since: epochs.Since, role: epochs.Role, replays: epochs.Role != nbd.SharedWriter,
 	}, nil
 }
 

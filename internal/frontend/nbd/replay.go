@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"sync"
+	"sync/atomic"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
@@ -35,7 +36,9 @@ type replayer struct {
 	tenure     uint64
 	log        *replay.Log
 	memory     *budget.Part // nil without a budget
-	flusher    sync.WaitGroup
+
+	background  sync.WaitGroup
+	remoteTurns atomic.Int64 // changes that were admitted at a remote spot and have not ended
 }
 
 // logMemory is a log's part of the budget.
@@ -44,8 +47,20 @@ type logMemory struct{ *budget.Part }
 // Limit implements replay.Memory.
 func (m logMemory) Limit() int64 { return min(m.Part.Limit(), replay.MaxLogBytes) }
 
-// startReplayer makes the log and flushes it in the background, which is also how a follower with
-// idle clients finds out that it must replay.
+// watch looks for the next primary when a connection ends, also for idle clients: that primary
+// holds others back until its sole writer has come.
+func (f *Follower) watch(at *Spot, far *farDevice) {
+	select {
+	case <-far.Done():
+	case <-f.life.Done():
+		return
+	}
+	ctx, cancel := context.WithTimeout(f.life, followFor)
+	defer cancel()
+	_, _ = f.Seek(ctx, at, errNotSent) // the next request tries again, and gives up if it must
+}
+
+// startReplayer makes the log and flushes it in the background.
 func (f *Follower) startReplayer(at *Spot) {
 	var memory replay.Memory = replay.Fixed(replay.MaxLogBytes)
 	if f.durable(at) {
@@ -55,28 +70,19 @@ func (f *Follower) startReplayer(at *Spot) {
 		memory = logMemory{f.memory}
 	}
 	f.log = replay.NewLog(memory)
-	f.flusher.Go(func() { f.log.FlushInBackground(f.life.Done(), func() error { return f.Flush(f.life) }) })
+	f.background.Go(func() { f.log.FlushInBackground(f.life.Done(), func() error { return f.Flush(f.life) }) })
 }
 
 // stopReplayer gives up the unflushed writes when the last client has left.
 func (f *Follower) stopReplayer() {
 	f.end()
-	f.flusher.Wait()
+	f.background.Wait()
 	if f.log != nil {
 		f.log.Clear()
 	}
 	if f.memory != nil {
 		f.memory.Leave()
 	}
-}
-
-// Unflushed reports whether the follower keeps writes for a replay.
-func (f *Follower) Unflushed() bool {
-	if at := f.At.Load(); at == nil || !at.replays {
-		return false
-	}
-	_, empty := f.log.End()
-	return !empty
 }
 
 func (f *Follower) nextAttachment(claim bool) *nbd.Attachment {
@@ -91,7 +97,7 @@ func (f *Follower) connectHere(ctx context.Context, at *Spot, o *mediaset.Handle
 	ended := make(chan struct{})
 	session := &nbd.Session{Attachment: *f.nextAttachment(false), Ended: ended, Hangup: sync.OnceFunc(func() { close(ended) })}
 	epochs, err := f.set.s.env.Media.Connect(ctx, o, session)
-	if err != nil || epochs.Role != nbd.SoleWriter {
+	if at.since = epochs.Since; err != nil || epochs.Role != nbd.SoleWriter {
 		session.Hangup()
 		return err
 	}
@@ -148,7 +154,7 @@ func (f *Follower) resume(ctx context.Context, last *Spot) (*Spot, error) {
 
 // catchUp replays the log if a primary since last has died.
 func (f *Follower) catchUp(ctx context.Context, at, last *Spot) error {
-	if last == nil || f.durable(last) || f.leftInOrder(ctx, last) {
+	if last == nil || f.durable(last) || f.intact(ctx, last, at) {
 		return nil
 	}
 	if at.tenure != last.tenure || !last.replays {
@@ -169,14 +175,17 @@ func (f *Follower) catchUp(ctx context.Context, at, last *Spot) error {
 // apply makes the change c by a call, and keeps it until it is flushed.
 func (f *Follower) apply(ctx context.Context, c replay.Change, fua bool, call func(*Spot) error) error {
 	var turn *replay.Change // admitted, and neither kept nor dropped
+	remote := false
 	err := f.change(ctx, func(at *Spot) error {
-		if turn != nil || !at.replays {
+		if turn != nil || !at.replays || at.owner == nil && f.remoteTurns.Load() == 0 { // no retry to wait for
 			return nil
 		}
 		admitted := c // on the heap only here
 		err := f.log.Admit(ctx, &admitted)
 		if err == nil {
-			turn = &admitted
+			if turn, remote = &admitted, at.owner != nil; remote {
+				f.remoteTurns.Add(1)
+			}
 		}
 		return err
 	}, func(at *Spot) error {
@@ -195,6 +204,9 @@ func (f *Follower) apply(ctx context.Context, c replay.Change, fua bool, call fu
 	})
 	if turn != nil {
 		f.log.Drop(turn)
+	}
+	if remote {
+		f.remoteTurns.Add(-1)
 	}
 	return err
 }
