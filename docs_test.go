@@ -26,6 +26,8 @@ var formats = []struct{ title, file string }{
 	{"Volumes: the map", "internal/medium/volume/format.go"},
 	{"Pebble's files in a volume", "internal/medium/pebblefs/format.go"},
 	{"File systems: the index", "internal/medium/fs/format.go"},
+	{"File systems: sessions of mounts", "internal/medium/fs/sessionstore.go"},
+	{"Mounts: between relay and primary", "internal/gateway/fuse/control.go"},
 	{"Databases: the index", "internal/medium/db/format.go"},
 	{"Databases: Atoll's own payload of DUMP", "internal/gateway/resp/dump.go"},
 	{"MiMei: files named by their contents", "internal/gateway/mimei/mac.go"},

@@ -58,7 +58,7 @@ func run() (code int) {
 // commandTree returns the client's commands and those that run a server.
 func commandTree(app *cli.App) *cobra.Command {
 	root := cli.New(app, buildVersion())
-	root.AddCommand(serverCommand(), demoCommand(app), app.CheckCommand(checkOffline), app.ClusterCommand(restoreCluster))
+	root.AddCommand(serverCommand(), holderCommand(), demoCommand(app), app.CheckCommand(checkOffline), app.ClusterCommand(restoreCluster))
 	root.AddCommand(append(curve.Commands(app), rbd.Command(app))...)
 	return root
 }

@@ -68,7 +68,7 @@ func program(ctx context.Context, stdin []byte, name string, args ...string) ([]
 // shell runs a script in a directory. The working directory ties the whole
 // script to one mount, as an open directory ties a program.
 func shell(ctx context.Context, dir string, stdin []byte, script string, args ...string) ([]byte, error) {
-	return program(ctx, stdin, "bash", append([]string{"-c", `cd "$0" && ` + script, dir}, args...)...)
+	return program(ctx, stdin, "bash", append([]string{"-c", `cd "$0" || exit; ` + script, dir}, args...)...)
 }
 
 // fileClient replaces files the safe way on one mount, and reads them on both.
@@ -115,10 +115,10 @@ func (f *fileClient) verify(ctx context.Context) error {
 	return nil
 }
 
-// read checks one file. The kernel goes on answering from its cache for a mount whose
-// server is gone, so an old file counts as wrong only if that mount still works.
+// read checks one file. The kernel goes on answering from its cache for a mount that is paused or
+// whose server is gone, so an old file counts as wrong only if that mount works before and after.
 func (f *fileClient) read(ctx context.Context, through *Server, i int) error {
-	const script = `cat "$1"; status=$?; { sync . && stat -f .; } &>/dev/null || { echo "mount is down" >&2; exit 1; }; exit $status`
+	const script = `up() { { sync . && stat -f .; } &>/dev/null || { echo "mount is down" >&2; exit 1; }; }; up; cat "$1"; status=$?; up; exit $status`
 	path := filepath.Join(through.mountPoint(), f.at.Name, strconv.Itoa(i))
 	p, err := shell(ctx, filepath.Dir(path), nil, script, strconv.Itoa(i))
 	var stamp uint64

@@ -67,8 +67,8 @@ func clientLog(dir string) string {
 }
 
 // serveMount is the process: it keeps the mount there until somebody unmounts it, or a
-// signal. While the server is away programs get errors, and do not write to the directory
-// below.
+// signal. While the server is away programs wait or get errors, and do not write to the
+// directory below.
 func (a *App) serveMount(ctx context.Context, req *atollv1.MountRequest) error {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
@@ -96,6 +96,17 @@ func (a *App) serveMount(ctx context.Context, req *atollv1.MountRequest) error {
 			continue
 		case <-now.Lost():
 		}
+		if paused, err := now.Pause(); err == nil {
+			resumed, err := a.resumeMount(ctx, req, paused, signals)
+			if err == nil {
+				now = resumed
+				continue
+			}
+			if paused.Cut(); errors.Is(err, context.Canceled) {
+				return fuse.Clear(req.Dir)
+			}
+			fmt.Fprintln(a.Err, err)
+		}
 		fmt.Fprintf(a.Err, "%s: lost the connection to the server; retrying\n", time.Now().Format(time.RFC3339))
 		if err := now.Cut(); err != nil {
 			return err
@@ -119,6 +130,35 @@ func (a *App) serveMount(ctx context.Context, req *atollv1.MountRequest) error {
 			}
 		}
 	}
+}
+
+// resumeRetry is the time between tries to resume a paused mount.
+const resumeRetry = 200 * time.Millisecond
+
+// resumeMount continues a mount that its server has paused. A signal ends it with context.Canceled.
+func (a *App) resumeMount(ctx context.Context, req *atollv1.MountRequest, paused *fuse.Paused, signals <-chan os.Signal) (m *fuse.Mount, err error) {
+	ctx, cancel := context.WithDeadline(ctx, paused.Deadline())
+	defer cancel()
+	for err = fuse.ErrNotResumable; paused.Resumable(); {
+		err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {
+			ctx, cancel := context.WithTimeout(ctx, a.Timeout)
+			defer cancel()
+			conn, _, err := dialMount(ctx, c, req)
+			if err == nil {
+				m, err = paused.Relay(conn, fuse.Options{Name: req.Name})
+			}
+			return err
+		})
+		if err == nil || errors.Is(err, fuse.ErrNotResumable) || errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrDenied) {
+			break
+		}
+		select {
+		case <-signals:
+			return nil, context.Canceled
+		case <-time.After(resumeRetry):
+		}
+	}
+	return m, err
 }
 
 // dialMount asks the server to serve a mount. That is one for all users of the machine if root

@@ -152,26 +152,41 @@ func (a *App) umount(cmd *cobra.Command, dir string, force bool) error {
 	default:
 		return err
 	}
-	name, served := fuse.Found(dir, time.Second)
+	if !force && fuse.IsPaused(dir) { // its server has made everything durable, or is about to
+		return leave(dir)
+	}
+	wait := forceWait
+	if force {
+		wait = 0
+	}
+	name, state := fuse.Probe(dir, wait)
 	if name == "" {
 		return err
 	}
-	if served && !force { // a process of its own serves it
+	if errors.Is(state, atoll.ErrTimeout) && !force {
+		return api.WithHint(fmt.Errorf("unmount %s: its server does not answer: %w", dir, state), "it is still mounted; --force unmounts it anyway")
+	}
+	if state == nil && !force { // a process of its own serves it
 		ctx, cancel := context.WithTimeout(cmd.Context(), forceWait)
 		defer cancel()
 		if err := fuse.Sync(ctx, dir); err != nil {
 			return api.WithHint(err, "it is still mounted; --force unmounts it anyway")
 		}
-		if err := fuse.Leave(dir); err != nil {
-			return api.WithHint(err, "close what uses it (fuser -m "+dir+"), or add --force")
-		}
-		return nil
+		return leave(dir)
 	}
 	if cerr := fuse.Clear(dir); cerr != nil {
 		return cerr
 	}
 	if !errors.Is(err, atoll.ErrNotExist) {
 		a.Hint("its server did not respond, and will mount %s again when it restarts", name)
+	}
+	return nil
+}
+
+// leave unmounts what another process serves, unless it is in use.
+func leave(dir string) error {
+	if err := fuse.Leave(dir); err != nil {
+		return api.WithHint(err, "close what uses it (fuser -m "+dir+"), or add --force")
 	}
 	return nil
 }

@@ -25,8 +25,8 @@ No data is copied. NBD and Redis clients stay connected, on any server, and see
 a short pause.
 
 File system mounts, MiMei sessions, imports and running checks block the
-handover. --force disconnects all of these except imports. Mounts reconnect
-automatically, but files that were open return errors.
+handover. With --force, mounts pause and follow the medium, and sessions and
+checks are disconnected. A mount on the old primary is slower afterwards.
 
 SERVER is a host name or API address, as listed by "atoll status". A server that
 shuts down cleanly hands over its active media automatically.`,
@@ -47,7 +47,7 @@ shuts down cleanly hands over its active media automatically.`,
 		},
 	}
 	cmd.Flags().StringVar(&req.To, "to", "", "host name or API address of the new primary")
-	cmd.Flags().BoolVar(&req.Force, "force", false, "disconnect mounts, MiMei sessions and checks that block the handover")
+	cmd.Flags().BoolVar(&req.Force, "force", false, "move despite mounts, and disconnect MiMei sessions and checks")
 	_ = cmd.RegisterFlagCompletionFunc("to", func(_ *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) { // fails only for a flag that is not there
 		return a.complete(args, prefix, func(ctx context.Context, c *api.Client) (names []string, err error) {
 			r, err := c.Cluster.GetStatus(ctx, connect.NewRequest(&atollv1.GetStatusRequest{}))

@@ -73,6 +73,10 @@ type Inside struct {
 	tenant Tenant
 	ended  chan struct{} // closed when this tenant is
 
+	epoch    atoll.Epoch // of the owner; 0 for versions
+	version  uint64      // its number, for versions
+	restored bool        // the first tenant was replaced
+
 	importing bool // only the import may use the tenant (dbimport.go)
 }
 
@@ -81,7 +85,7 @@ func (i *Inside) open(ctx context.Context, v *Set, vol *volume.Volume, rec catal
 	if rec.Kind == catalog.KindVolume {
 		return nil
 	}
-	i.reopen = func(ctx context.Context) (Tenant, error) { return v.openTenant(ctx, vol, rec, i.room) }
+	i.reopen = func(ctx context.Context) (Tenant, error) { return v.openTenant(ctx, vol, rec, i) }
 	i.ended = make(chan struct{})
 	if i.tenant, err = i.reopen(ctx); err == nil {
 		v.wg.Go(func() { v.watchTenant(i, rec.ID) })
@@ -133,13 +137,14 @@ func (v *Set) dropFailed(i *Inside, id atoll.MediumID) {
 }
 
 // openTenant opens the file system or database in a volume.
-func (v *Set) openTenant(ctx context.Context, vol *volume.Volume, rec catalog.Medium, room *allowance) (Tenant, error) {
-	log := v.log.With("medium", rec.ID)
+func (v *Set) openTenant(ctx context.Context, vol *volume.Volume, rec catalog.Medium, i *Inside) (Tenant, error) {
+	log, room := v.log.With("medium", rec.ID), i.room
 	older := v.cat.State().Cluster.Level < 2
 	switch rec.Kind {
 	case catalog.KindFS:
 		f, err := fs.Open(ctx, vol, fs.Options{
 			Memory: v.files, Log: log, Older: older,
+			Medium: uint64(rec.ID), Epoch: uint64(i.epoch), Version: i.version, Restored: i.restored,
 			UID: uint32(os.Getuid()), GID: uint32(os.Getgid()), // or a server that is not root could not write to its own mount
 			Space: func() (total, free int64) {
 				if room == nil {
@@ -258,7 +263,7 @@ func (i *Inside) replace(ctx context.Context, fn func(context.Context) error) er
 	}
 	err := i.tenant.Close(ctx)
 	close(i.ended)
-	i.tenant, i.ended = nil, make(chan struct{})
+	i.tenant, i.ended, i.restored = nil, make(chan struct{}), true
 	if err == nil {
 		err = fn(ctx)
 	}

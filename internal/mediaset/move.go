@@ -15,8 +15,8 @@ import (
 // heir into its head by one change, and the heir opens it at once. Clients of NBD
 // (follow.go) and of Redis wait meanwhile, wherever they are connected, and go on.
 //
-// What else uses a medium (a mount, a session of MiMei, a check that runs) would see it
-// closed. So it is waited for, and if it stays, the move is refused or forced.
+// What else uses a medium (a session of MiMei, a check that runs) would see it closed, and
+// a mount would be slower afterwards. So it is waited for, and if it stays, the move is refused or forced.
 
 // moveWait is how long a move waits for calls that use the medium.
 const moveWait = 3 * time.Second
@@ -90,7 +90,7 @@ func (v *Set) leaveQuietly(ctx context.Context, o *Handle, force bool, fn func()
 func (v *Set) usedBy(o *Handle) error {
 	if dirs := v.mountsOf(o.ID, o.Name); len(dirs) > 0 {
 		return api.WithHint(fmt.Errorf("it is mounted on %s: %w", strings.Join(dirs, ", "), atoll.ErrBusy),
-			"unmount it first, or pass --force: open files then return errors, and the mounts reconnect automatically")
+			"unmount it first, or pass --force: the mounts then pause and follow it, and one at this server becomes slower")
 	}
 	return api.WithHint(fmt.Errorf("it is in use by a check, a task, a MiMei session or similar: %w", atoll.ErrBusy), "retry later, or pass --force to disconnect it")
 }

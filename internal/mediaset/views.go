@@ -192,6 +192,7 @@ func (v *Set) newView(ctx context.Context, key viewKey, view *medium.View) (*ope
 		return nil, err
 	}
 	w := &openView{key: key, view: view, vol: vol}
+	w.inside.version = key.number
 	if err := w.inside.open(ctx, v, vol, view.Info()); err != nil {
 		return nil, errors.Join(err, vol.Close(ctx))
 	}

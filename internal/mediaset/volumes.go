@@ -297,7 +297,7 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 		if err == nil {
 			o.Medium, o.room, o.writers = m, newAllowance(o, rec), newWriters(m, o.Volume, mode)
 			if err = tidyImports(ctx, o); err == nil {
-				o.Inside.room = o.room
+				o.Inside.room, o.Inside.epoch = o.room, m.Epoch()
 				err = o.Inside.open(ctx, v, o.Volume, rec)
 			}
 			if err != nil {

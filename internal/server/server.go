@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
+	"os/exec"
 	"strings"
 	"sync"
 	"time"
@@ -46,6 +47,9 @@ type Options struct {
 	Version string
 	Demo    bool // a throw-away cluster; implies Faults
 	Faults  bool // serve the calls that break nodes, for tests of clusters
+
+	// MountHolder returns a command that keeps a mount from Stop to the next start; may be nil.
+	MountHolder func(dir string) *exec.Cmd
 
 	offline bool // serve nobody: for CheckOffline
 

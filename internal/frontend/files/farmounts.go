@@ -43,13 +43,21 @@ type farReply struct {
 }
 
 // attachFar mounts what another server has open.
-func (f *Mounts) attachFar(ctx context.Context, m *fileMount, n *route.Remote) (*mounted, error) {
+func (f *Mounts) attachFar(ctx context.Context, m *fileMount, n *route.Remote, paused *fuse.Paused) (*mounted, error) {
 	conn, err := dialFar(ctx, n, farRequest{m.Name, m.Path})
 	if err != nil {
 		return nil, fmt.Errorf("mount %s from server %s: %w", m.Name, n.Process.Host, err)
 	}
 	r := m.record()
-	mount, err := fuse.Relay(conn, m.Dir, fuse.Options{Name: m.Name, ReadOnly: r.ReadOnly || strings.Contains(m.Name, "@"), Flags: r.flags(), Log: f.log})
+	o := fuse.Options{Name: m.Name, ReadOnly: r.ReadOnly || strings.Contains(m.Name, "@"), Flags: r.flags(), Log: f.log}
+	var mount *fuse.Mount
+	if paused != nil {
+		stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+		mount, err = paused.Relay(conn, o)
+		stop()
+	} else {
+		mount, err = fuse.Relay(conn, m.Dir, o)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +113,7 @@ func (f *Mounts) serveRemote(ctx context.Context, conn net.Conn) {
 		return
 	}
 	defer f.guests.Done()
-	defer context.AfterFunc(f.ctx, func() { _ = conn.Close() })()
+	defer context.AfterFunc(f.cutoff, func() { _ = conn.Close() })()
 	if err := f.serveGuest(ctx, conn); err != nil {
 		f.log.Warn("remote mount not served", "peer", conn.RemoteAddr(), "err", err)
 	}
@@ -117,7 +125,9 @@ func (f *Mounts) serveGuest(ctx context.Context, conn net.Conn) error {
 	if err := conn.SetDeadline(time.Now().Add(mountWait)); err != nil {
 		return err
 	}
-	if err := readLine(conn, &q); err != nil {
+	stop := context.AfterFunc(f.ctx, func() { _ = conn.Close() })
+	err := readLine(conn, &q)
+	if stop(); err != nil {
 		return err
 	}
 	visit, root, err := f.receive(ctx, q)
@@ -156,6 +166,7 @@ func (f *Mounts) serveVisit(ctx context.Context, conn net.Conn, visit *route.Loc
 	if o.Versions == nil && !strings.Contains(o.Name, "@") {
 		o.Versions = f.versions(o.Name, visit.Open)
 	}
+	o.Leaving = f.ctx.Done()
 	return fuse.Serve(ctx, visit.Tenant.(*fs.FS), conn, o)
 }
 
@@ -211,7 +222,7 @@ func (d *fileDoor) mount(w http.ResponseWriter, r *http.Request) {
 		d.web.Fail(w, r, err)
 		return
 	}
-	defer context.AfterFunc(f.ctx, func() { _ = conn.Close() })()
+	defer context.AfterFunc(f.cutoff, func() { _ = conn.Close() })()
 	_, err = fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", r.Header.Get("Upgrade"))
 	if err == nil {
 		err = f.serveVisit(r.Context(), conn, visit, o)

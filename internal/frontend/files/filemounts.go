@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -29,9 +30,10 @@ import (
 )
 
 // Mounts of file systems are served in this process, which owns the file systems.
-// They are noted in the data directory: after a restart, a restore, or when another
-// server had the file system for a while, they are made again. Until then the old one
-// stays in the tree and gives errors, so that no program writes to the directory below.
+// They are noted in the data directory. A mount pauses when its server stops or its file
+// system moves, and resumes (resume.go). After a crash or a restore it is made again. Until
+// then the old one stays in the tree and gives errors, so that no program writes to the
+// directory below.
 
 const (
 	mountsFile = "mounts.json"
@@ -40,6 +42,8 @@ const (
 	mountRetry = 2 * time.Second
 	// answerWait is how long a mount that is there may take to show that it is served.
 	answerWait = 5 * time.Second
+	// drainWait is how long mounts of other machines may take to pause when this server stops.
+	drainWait = 15 * time.Second
 	// mountedHere is the state of a mount whose file system this server has open.
 	mountedHere = "mounted"
 )
@@ -67,10 +71,11 @@ type fileMount struct {
 	keep        bool          // set before that: the next start of the server makes it again
 	over        chan struct{} // closed when its goroutine has ended
 
-	mu    sync.Mutex
-	now   *fuse.Mount // nil while there is none
-	state string
-	news  chan struct{} // closed when these change
+	mu     sync.Mutex
+	now    *fuse.Mount // nil while there is none
+	state  string
+	paused bool
+	news   chan struct{} // closed when these change
 }
 
 // finish has a mount end: for good, or with keep until the server starts again.
@@ -85,6 +90,8 @@ func (m *fileMount) finish(keep bool) {
 type Config struct {
 	Dir  string // where the list of mounts is kept
 	Demo bool   // the server never starts again
+	// Holder returns a command that calls fuse.RunHolder. Without it mounts end with the server.
+	Holder func(dir string) *exec.Cmd
 }
 
 // Mounts are the mounts of this server. As a frontend it also serves files over HTTP.
@@ -101,6 +108,8 @@ type Mounts struct {
 
 	ctx    context.Context // ends when the server stops; for the mounts of others
 	cancel context.CancelFunc
+	cutoff context.Context // ends when they have had their time to pause
+	cut    context.CancelFunc
 	guests sync.WaitGroup         // mounts of other servers, served here
 	far    map[atoll.MediumID]int // their number; guarded by mu
 	users  map[string]int         // mounts that users have with their own credentials; guarded by mu
@@ -137,6 +146,7 @@ var (
 func New(cfg Config) *Mounts {
 	f := &Mounts{opts: cfg, by: map[string]*fileMount{}, far: map[atoll.MediumID]int{}, users: map[string]int{}}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
+	f.cutoff, f.cut = context.WithCancel(context.Background())
 	return f
 }
 
@@ -171,7 +181,7 @@ func (f *Mounts) restore() {
 	for _, r := range list {
 		m := newFileMount(r)
 		f.by[r.Dir] = m
-		f.wg.Go(func() { f.serve(m, nil) })
+		f.wg.Go(func() { f.serve(m, nil, f.takeHeld(m)) })
 	}
 }
 
@@ -185,18 +195,20 @@ type mounted struct {
 	stay *mediaset.Stay // without a Tenant if another server has the file system
 }
 
-// attach opens the file system and mounts it.
-func (f *Mounts) attach(ctx context.Context, m *fileMount) (*mounted, error) {
+// attach opens the file system and mounts it, or resumes paused if that is not nil.
+func (f *Mounts) attach(ctx context.Context, m *fileMount, paused *fuse.Paused) (*mounted, error) {
 	ctx, cancel := context.WithTimeout(ctx, mountWait)
 	defer cancel()
 	r := m.record()
-	if err := mountable(m.Dir); err != nil {
-		return nil, err
+	if paused == nil {
+		if err := mountable(m.Dir); err != nil {
+			return nil, err
+		}
 	}
 	stay, remote, err := f.open(ctx, m.Name, route.PreferHere) // a mount at the primary is much faster
 	for tries := 1; err == nil && remote != nil; tries++ {
 		var now *mounted
-		if now, err = f.attachFar(ctx, m, remote); !errors.Is(err, atoll.ErrBusy) || tries == maxHops {
+		if now, err = f.attachFar(ctx, m, remote, paused); !errors.Is(err, atoll.ErrBusy) || tries == maxHops {
 			return now, err
 		}
 		stay, remote, err = f.open(ctx, m.Name, route.PreferHere) // it may have moved on
@@ -208,13 +220,17 @@ func (f *Mounts) attach(ctx context.Context, m *fileMount) (*mounted, error) {
 	root, err := subdirectory(files, m.Path)
 	var mount *fuse.Mount
 	if err == nil {
-		o := fuse.Options{Name: m.Name, Root: root, ReadOnly: r.ReadOnly, Flags: r.flags(), Log: f.log}
+		o := fuse.Options{Name: m.Name, Root: root, ReadOnly: r.ReadOnly, Flags: r.flags(), Place: f.place(m), Log: f.log}
 		if strings.Contains(m.Name, "@") {
 			o.ReadOnly = true
 		} else {
 			o.Versions = f.versions(m.Name, stay.Open)
 		}
-		mount, err = fuse.Replace(m.Dir, o, func(dir string, o fuse.Options) (*fuse.Mount, error) { return fuse.New(files, dir, o) })
+		if paused != nil {
+			mount, err = paused.Resume(files, o)
+		} else {
+			mount, err = fuse.Replace(m.Dir, o, func(dir string, o fuse.Options) (*fuse.Mount, error) { return fuse.New(files, dir, o) })
+		}
 	}
 	if err != nil {
 		stay.Leave()
@@ -293,7 +309,7 @@ func (m *fileMount) record() mountRecord {
 
 func (m *fileMount) set(now *fuse.Mount, state string) {
 	m.mu.Lock()
-	m.now, m.state = now, state
+	m.now, m.state, m.paused = now, state, strings.HasPrefix(state, pausedState)
 	close(m.news)
 	m.news = make(chan struct{})
 	m.mu.Unlock()
@@ -319,9 +335,16 @@ func (m *fileMount) ready(ctx context.Context) (*atollv1.MountInfo, error) {
 }
 
 // serve keeps a mount there until it is unmounted or the server stops.
-func (f *Mounts) serve(m *fileMount, now *mounted) {
+// It begins with now, with paused, or with neither.
+func (f *Mounts) serve(m *fileMount, now *mounted, paused *fuse.Paused) {
 	defer close(m.over)
 	for {
+		if paused != nil {
+			var over bool
+			if now, over = f.resume(m, paused); over {
+				return
+			}
+		}
 		if now == nil {
 			if now = f.again(m); now == nil {
 				f.clear(m)
@@ -331,8 +354,10 @@ func (f *Mounts) serve(m *fileMount, now *mounted) {
 		if f.watch(m, now) {
 			return
 		}
-		m.set(nil, "the file system was restored or lost")
-		f.end(now, true)
+		if paused = f.pause(m, now); paused == nil {
+			m.set(nil, "the file system was restored or lost")
+			f.end(now, true)
+		}
 		now = nil
 	}
 }
@@ -368,17 +393,10 @@ func (f *Mounts) clear(m *fileMount) {
 
 // again mounts, however long that takes; nil when it is to be no more.
 func (f *Mounts) again(m *fileMount) *mounted {
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := f.untilEnd(m)
 	defer cancel()
-	f.wg.Go(func() {
-		select {
-		case <-m.end:
-			cancel()
-		case <-ctx.Done():
-		}
-	})
 	for {
-		now, err := f.attach(ctx, m)
+		now, err := f.attach(ctx, m, nil)
 		if err == nil {
 			f.log.Info("file system mounted", "medium", m.Name, "dir", m.Dir)
 			return now
@@ -393,6 +411,19 @@ func (f *Mounts) again(m *fileMount) *mounted {
 	}
 }
 
+// untilEnd returns a context that ends when the mount is to.
+func (f *Mounts) untilEnd(m *fileMount) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(context.Background())
+	f.wg.Go(func() {
+		select {
+		case <-m.end:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return ctx, cancel
+}
+
 // watch waits until something happens to a mount, and tells whether it is over.
 func (f *Mounts) watch(m *fileMount, now *mounted) (over bool) {
 	tick := time.NewTicker(mountRetry)
@@ -400,9 +431,18 @@ func (f *Mounts) watch(m *fileMount, now *mounted) (over bool) {
 	for {
 		select {
 		case <-m.end:
+			if m.keep && f.opts.Holder != nil {
+				if paused := f.pause(m, now); paused != nil {
+					f.leave(m, paused)
+					return true
+				}
+			}
 			f.end(now, m.keep)
 			return true
+		case <-now.Lost():
+			return false
 		case <-now.Done(): // by umount
+			_ = now.Cut() // only frees what a pause at the same moment has left
 			now.stay.Leave()
 			f.forget(m)
 			return true
@@ -451,7 +491,7 @@ func (f *Mounts) sorted() []*fileMount {
 	return list
 }
 
-// Drain ends all mounts and keeps the list. They give errors until the next start.
+// Drain pauses or ends all mounts, and keeps the list for the next start.
 func (f *Mounts) Drain() {
 	f.mu.Lock()
 	list := f.sorted()
@@ -461,6 +501,8 @@ func (f *Mounts) Drain() {
 		m.finish(!f.opts.Demo) // which never starts again
 	}
 	f.cancel()
+	defer time.AfterFunc(drainWait, f.cut).Stop()
+	defer f.cut()
 	for _, m := range list {
 		<-m.over
 	}
@@ -495,7 +537,7 @@ func (f *Mounts) MountFiles(ctx context.Context, r *atollv1.MountRequest) (*atol
 	}
 	f.by[m.Dir] = m
 	f.mu.Unlock()
-	now, err := f.attach(ctx, m)
+	now, err := f.attach(ctx, m, nil)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err == nil && f.by != nil {
@@ -510,7 +552,7 @@ func (f *Mounts) MountFiles(ctx context.Context, r *atollv1.MountRequest) (*atol
 		delete(f.by, m.Dir)
 		return nil, cmpErr(err, atoll.ErrClosed)
 	}
-	f.wg.Go(func() { f.serve(m, now) })
+	f.wg.Go(func() { f.serve(m, now, nil) })
 	return m.info(), nil
 }
 
@@ -525,6 +567,9 @@ func (f *Mounts) remount(r *atollv1.MountRequest) (*atollv1.MountInfo, error) {
 	old, wanted := m.record(), m.record()
 	wanted.ReadOnly, wanted.Flags = r.ReadOnly, r.Flags
 	now, err := f.want(m, wanted)
+	if err == nil && m.isPaused() {
+		err = api.WithHint(fmt.Errorf("remount %s: it is paused: %w", r.Dir, atoll.ErrBusy), "retry when its file system is open again")
+	}
 	if err == nil && now != nil { // else it is made so
 		// The kernel writes what it has first, which may take long: others do not wait for it.
 		err = now.Remount(wanted.flags(), r.ReadOnly || strings.Contains(m.Name, "@"))
@@ -569,8 +614,13 @@ func (f *Mounts) UnmountFiles(ctx context.Context, r *atollv1.UnmountRequest) (*
 		return nil, fmt.Errorf("unmount %s: this server has no mount there: %w", r.Dir, atoll.ErrNotExist)
 	}
 	m.mu.Lock()
-	now := m.now
+	now, paused := m.now, m.paused
 	m.mu.Unlock()
+	if paused && !r.Force { // its open files may still go on
+		if err := fuse.Leave(m.Dir); errors.Is(err, atoll.ErrBusy) {
+			return nil, api.WithHint(err, "close what uses it, or add --force")
+		}
+	}
 	if err := f.store(ctx, now, r.Force); err != nil {
 		return nil, err
 	}

@@ -29,6 +29,7 @@ func (f *Mounts) openForUser(r *http.Request, name, path string) (*route.Local, 
 		return nil, o, fmt.Errorf("mount %s: want the numbers uid and gid in the query: %w", name, atoll.ErrInvalid)
 	}
 	o.Guest = &fuse.Guest{UID: uint32(uid), GID: uint32(gid)}
+	o.Owner = "user " + auth.Caller(r.Context()).Name
 	act := route.ActionFor(name)
 	visit, _, err := f.env.Router.Open(r.Context(), request(r.Context(), name, act))
 	if err != nil {

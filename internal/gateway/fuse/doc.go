@@ -12,4 +12,7 @@
 // Rights are checked by the kernel (default_permissions), ACLs included. Locks of
 // programs on the mount with the lease are its kernel's own; those of others are taken
 // there for them, so that all hold against one another.
+//
+// A mount can pause, and resume at another server or in another process (pause.go,
+// holder.go). Where that cannot be done, a new mount replaces it (replace.go, fence.go).
 package fuse

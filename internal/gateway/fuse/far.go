@@ -2,13 +2,10 @@ package fuse
 
 import (
 	"bufio"
-	"cmp"
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"os"
 	"slices"
@@ -29,8 +26,8 @@ import (
 // have the same order of bytes, which all that Atoll runs on have.
 
 const (
-	// farWrite is the most that one request reads or writes: a message has to fit the
-	// default buffer of a socket.
+	// farWrite is the most that one request reads or writes, on a mount that began
+	// with a relay.
 	farWrite = 128 << 10
 	// farMessage is the longest message, and farReaders how many the relay reads at once.
 	farMessage = farWrite + 8192
@@ -39,8 +36,8 @@ const (
 	farStall = 30 * time.Second
 )
 
-// pass copies messages from a stream to where each is one write.
-func pass(r io.Reader, fn func([]byte) error) error {
+// pass calls fn with each message of a stream, which may have up to limit bytes.
+func pass(r io.Reader, limit int, fn func([]byte) error) error {
 	in := bufio.NewReaderSize(r, 64<<10)
 	buf := make([]byte, farMessage)
 	for {
@@ -48,98 +45,18 @@ func pass(r io.Reader, fn func([]byte) error) error {
 		if err != nil {
 			return err
 		}
-		n := binary.NativeEndian.Uint32(head)
-		if n < 16 || n > farMessage {
+		n := int(binary.NativeEndian.Uint32(head))
+		if n < 16 || n > limit {
 			return fmt.Errorf("message of %d bytes: %w", n, atoll.ErrCorrupt)
+		}
+		if n > len(buf) {
+			buf = make([]byte, limit)
 		}
 		if _, err := io.ReadFull(in, buf[:n]); err != nil {
 			return err
 		}
 		if err := fn(buf[:n]); err != nil {
 			return err
-		}
-	}
-}
-
-// Serve answers the requests that come over a connection, until that ends, ctx does, or
-// the mount at its other end. It closes the connection.
-func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return errors.Join(fmt.Errorf("serve a mount: %w", err), conn.Close())
-	}
-	for _, fd := range fds {
-		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUF, 2*farMessage); err != nil {
-			return errors.Join(fmt.Errorf("serve a mount: %w", err), conn.Close(), unix.Close(fds[0]), unix.Close(fds[1]))
-		}
-	}
-	file := os.NewFile(uintptr(fds[1]), "mount")
-	near, err := net.FileConn(file)
-	if err = errors.Join(err, file.Close()); err != nil {
-		return errors.Join(err, conn.Close(), unix.Close(fds[0]))
-	}
-	var guard *screen
-	if o.Guest != nil {
-		guard = newScreen()
-	}
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	ended := make(chan error, 1)
-	wg.Go(func() {
-		// Its end is that of the mount, whatever the reason.
-		ended <- pass(conn, func(p []byte) error { return deliver(p, conn, near, guard) })
-		_, _ = conn.Close(), near.Close()
-	})
-	wg.Go(func() {
-		sendReplies(conn, near, guard)
-		_, _ = conn.Close(), near.Close()
-	})
-	o.far = true
-	m, err := New(f, fmt.Sprintf("/dev/fd/%d", fds[0]), o)
-	if err != nil {
-		return errors.Join(err, conn.Close(), near.Close())
-	}
-	err = <-ended
-	m.cancel() // or a request that waits for a lock would keep the mount
-	m.wg.Wait()
-	if errors.Is(err, atoll.ErrInvalid) {
-		return err
-	}
-	return nil
-}
-
-// deliver gives a request to the library, if guard is nil or admits it.
-func deliver(p []byte, conn, library net.Conn, guard *screen) error {
-	if guard != nil {
-		errno, err := guard.admit(p)
-		if err != nil {
-			return err
-		}
-		if errno != 0 {
-			return send(conn, replyTo(binary.NativeEndian.Uint64(p[8:]), errno, nil))
-		}
-	}
-	_, err := library.Write(p)
-	return err
-}
-
-// sendReplies sends what the library writes, until either side ends. guard may be nil.
-func sendReplies(conn, library net.Conn, guard *screen) {
-	if guard != nil {
-		defer close(guard.ended)
-	}
-	buf := make([]byte, farMessage)
-	for {
-		n, err := library.Read(buf)
-		if err != nil || n == 0 {
-			return
-		}
-		if guard != nil {
-			guard.answered(buf[:n])
-		}
-		if send(conn, buf[:n]) != nil {
-			return
 		}
 	}
 }
@@ -163,34 +80,14 @@ func Relay(conn net.Conn, dir string, o Options) (*Mount, error) {
 }
 
 func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
-	if o.Log == nil {
-		o.Log = slog.New(slog.DiscardHandler)
-	}
-	fail := func(err error) (*Mount, error) {
+	o.defaults(dir)
+	fd, err := mountDevice(dir, o, farWrite)
+	if err != nil {
 		return nil, fmt.Errorf("mount %s: %w", dir, err)
 	}
-	dev, err := mountDevice(dir, o)
-	if err != nil {
-		return fail(err)
-	}
-	m := &Mount{dir: dir, log: o.Log.With("mount", cmp.Or(o.meant, dir)), done: make(chan struct{}), lost: make(chan struct{})}
-	m.ctx, m.cancel = context.WithCancel(context.Background())
-	r := relay{m: m, dev: dev, conn: conn, fence: o.fence}
-	r.locks.nodes = map[uint64]bool{}
-	if os.Getuid() != 0 {
-		r.sent.ids, m.hangUp = map[uint64]bool{}, func() { _ = conn.Close() } // answer tells
-	}
-	var users sync.WaitGroup // of the device
-	for range farReaders {
-		users.Go(r.ask)
-	}
-	users.Go(r.answer)
-	m.wg.Go(func() {
-		users.Wait()
-		if err := unix.Close(dev); err != nil {
-			m.log.Warn("device not closed", "err", err)
-		}
-	})
+	m := newMount(dir, newDevice(fd, farMessage), o)
+	m.tune()
+	m.relay(conn, &ticket{})
 	asked := make(chan struct{})
 	m.wg.Go(func() {
 		askOnce(dir)
@@ -200,8 +97,57 @@ func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	case <-asked:
 	case <-time.After(farStall): // the connection is lost, which others find out
 	}
-	m.tune()
+	m.tune() // INIT has lowered the read-ahead
+	m.resumable.Store(true)
 	return m, nil
+}
+
+// relay begins to carry the mount's messages. The ticket is empty unless the mount was paused.
+func (m *Mount) relay(conn net.Conn, t *ticket) {
+	r := &relay{m: m, dev: m.dev.fd, conn: conn, fence: m.fence, lease: t.Lease, stash: -1}
+	r.locks.nodes, r.locks.files = map[uint64]bool{}, firstFileNumber()
+	for _, node := range t.Locked {
+		r.locks.nodes[node] = true
+	}
+	if os.Getuid() != 0 {
+		r.sent.ids, m.hangUp = map[uint64]bool{}, func() { _ = conn.Close() } // answer tells
+	}
+	for _, p := range t.Waiters {
+		r.locks.nodes[binary.NativeEndian.Uint64(p[16:])] = true // if it is for a lock
+		r.sent.add(p)
+	}
+	m.relock = func() error { return r.send(controlMessage{Kind: kindRelock}.request()) }
+	m.giveUp = func() { _ = conn.Close() }
+	m.dev.start(r.ask, farReaders)
+	m.wg.Go(r.answer)
+	m.wg.Go(func() {
+		pausing := m.pausing
+		for {
+			select {
+			case <-pausing:
+				pausing = nil
+				_ = r.send(controlMessage{Kind: kindPause}.request()) // answer tells
+			case <-m.dev.gone:
+				close(m.done)
+				_ = conn.Close()
+				return
+			case <-m.released:
+				if isClosed(m.dev.gone) {
+					close(m.done)
+				}
+				return
+			}
+		}
+	})
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
 }
 
 // askOnce has the kernel hear that there is nothing to poll here, after which it does not
@@ -217,8 +163,8 @@ func askOnce(dir string) {
 	_ = unix.Close(fd)
 }
 
-// Lost is closed when a mount has lost the server of its file system: end it and mount
-// again. It is nil for a mount that is served here.
+// Lost is closed when a mount has paused, or has lost the server of its file system. Pause
+// tells which: in the second case end it and mount again.
 func (m *Mount) Lost() <-chan struct{} { return m.lost }
 
 // relay carries messages between a kernel and a connection.
@@ -228,42 +174,44 @@ type relay struct {
 	conn  net.Conn
 	fence *fence
 	mu    sync.Mutex // held while a message is sent
-	once  sync.Once
 	sent  unanswered
+	lease bool
+
+	news     sync.WaitGroup // notices that the kernel has not taken yet
+	helpers  sync.WaitGroup // goroutines for the server's control messages
+	stopOnce sync.Once
+	stash    int     // of the mirror, once stop has returned; else -1
+	ticket   *ticket // once the server has parked the mount
 
 	locks struct { // files that were locked from here
 		sync.Mutex
 		nodes map[uint64]bool
-		files uint64 // opened so far
+		files uint64 // the number of the last file that was opened
 	}
 }
 
-// ask sends the kernel's requests.
-func (r *relay) ask() {
-	buf := make([]byte, farMessage)
-	for {
-		n, err := unix.Read(r.dev, buf)
-		switch {
-		case err == nil && r.here(buf[:n]):
-		case err == nil && !r.sent.add(buf[:n]):
-			r.reply(buf, unix.ENOTCONN, nil)
-		case err == nil:
-			r.mu.Lock()
-			err = send(r.conn, buf[:n])
-			r.mu.Unlock()
-			if err != nil {
-				_ = r.conn.Close() // answer tells
-			}
-		case errors.Is(err, unix.EINTR), errors.Is(err, unix.EAGAIN), errors.Is(err, unix.ENOENT):
-		default: // ENODEV: unmounted
-			r.once.Do(func() {
-				close(r.m.done)
-				r.m.cancel()
-			})
-			_ = r.conn.Close()
-			return
-		}
+// ask sends a request of the kernel.
+func (r *relay) ask(p []byte) {
+	switch {
+	case r.here(p):
+	case !r.sent.add(p):
+		r.reply(p, unix.ENOTCONN, nil)
+	case opcode(p) == opInit: // in one piece: the mount can pause as soon as it can be used
+		_ = r.send(append(slices.Clip(p), controlMessage{Kind: kindHello}.request()...))
+	default:
+		_ = r.send(p) // answer tells
 	}
+}
+
+// send writes to the server, or ends the connection.
+func (r *relay) send(p []byte) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	err := send(r.conn, p)
+	if err != nil {
+		_ = r.conn.Close()
+	}
+	return err
 }
 
 // Requests that the relay knows.
@@ -289,6 +237,9 @@ func (r *relay) here(p []byte) bool {
 	if r.fence.stopsRequest(binary.NativeEndian.Uint32(p[4:]), binary.NativeEndian.Uint32(p[32:])) {
 		r.reply(p, unix.EIO, nil)
 		return true
+	}
+	if r.lease && opcode(p) != opPoll { // its kernel has the locks, and opens files by itself
+		return false
 	}
 	node := binary.NativeEndian.Uint64(p[16:])
 	r.locks.Lock()
@@ -347,37 +298,100 @@ const farNews = 1024
 // it has.
 func (r *relay) answer() {
 	news := make(chan []byte, farNews)
-	var told sync.WaitGroup
-	defer told.Wait()
-	defer close(news)
-	told.Go(func() {
+	r.helpers.Go(func() {
 		for p := range news {
-			_, _ = unix.Write(r.dev, p) // as below
+			r.m.dev.write(p, nil) // as below
+			r.news.Done()
 		}
 	})
-	err := pass(r.conn, func(p []byte) error {
-		if binary.NativeEndian.Uint64(p[8:]) == 0 { // it answers no request
+	err := pass(r.conn, maxMessage, func(p []byte) error {
+		switch requestID(p) {
+		case controlID:
+			return r.control(p)
+		case 0: // it answers no request
+			r.news.Add(1)
 			select {
 			case news <- slices.Clone(p):
 			default:
+				r.news.Done()
 			}
 			return nil
 		}
 		// The kernel refuses answers to requests that were interrupted, and news of what it
 		// does not know: neither matters.
-		r.sent.remove(binary.NativeEndian.Uint64(p[8:]))
-		_, err := unix.Write(r.dev, p)
-		if errors.Is(err, unix.ENODEV) {
-			return err
+		r.sent.remove(requestID(p))
+		if errno := r.m.dev.write(p, nil); errno == unix.ENODEV {
+			return errno
 		}
 		return nil
 	})
 	_ = r.conn.Close()
+	close(news)
+	if r.ticket != nil {
+		if r.helpers.Wait(); r.stash >= 0 {
+			r.m.release(r.ticket, r.stash)
+			close(r.m.lost)
+			return
+		}
+	}
 	r.sent.fail(r.dev)
-	select {
-	case <-r.m.done:
-	default:
+	if errors.Is(err, unix.ENODEV) {
+		r.m.dev.markGone()
+	} else if !isClosed(r.m.dev.gone) {
 		r.m.log.Warn("connection to the server of a mounted file system lost", "err", err)
 		close(r.m.lost)
 	}
+	r.helpers.Wait()
+	r.m.dev.readers.Wait()
+	r.m.release(nil, r.stash)
+}
+
+// control takes a control message of the server. What it asks for may wait for answers that come
+// behind it.
+func (r *relay) control(p []byte) error {
+	if replyError(p) != 0 { // an older server
+		if isClosed(r.m.pausing) {
+			return fmt.Errorf("the server cannot pause a mount: %w", atoll.ErrUnsupported)
+		}
+		return nil
+	}
+	c, err := parseControl(p, replyHeader)
+	switch {
+	case err != nil:
+		return err
+	case c.Kind == kindStop:
+		r.helpers.Go(func() { r.stopOnce.Do(r.stop) })
+	case c.Kind == kindParked:
+		r.ticket = c.Ticket
+		return io.EOF
+	case c.Kind == kindNotify && r.lease, c.Kind == kindLock && r.lease:
+		r.helpers.Go(func() {
+			_ = r.send(controlMessage{Kind: kindResult, Call: c.Call, Errno: r.run(c)}.request()) // answer tells
+		})
+	}
+	return nil
+}
+
+// run does what a server calls for.
+func (r *relay) run(c controlMessage) unix.Errno {
+	if c.Kind == kindNotify {
+		return r.m.dev.write(c.Notice, nil)
+	}
+	l := c.Lock
+	err := r.m.mirror.lock(mirrored{l.Ino, l.Client, l.Owner, l.Flock}, fs.Lock{From: l.From, To: l.To, Kind: l.Kind, Flock: l.Flock})
+	return fs.Errno(err)
+}
+
+// stop is the relay's part of a pause.
+func (r *relay) stop() {
+	r.news.Wait()
+	stash, err := r.m.mirror.stash()
+	if err != nil {
+		r.m.log.Warn("mount not paused; its open files will return errors", "err", err)
+		_ = r.conn.Close()
+		return
+	}
+	r.stash = stash
+	r.m.dev.stop()
+	_ = r.send(controlMessage{Kind: kindStopped}.request()) // answer tells
 }

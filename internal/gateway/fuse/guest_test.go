@@ -161,14 +161,13 @@ func TestGuestLocksInVersions(t *testing.T) {
 	f, err := fs.Open(t.Context(), newVolume(t).Volume, fs.Options{})
 	no(t, err)
 	defer func() { no(t, f.Close(t.Context())) }()
-	m := &Mount{log: slog.New(slog.DiscardHandler), ctx: t.Context()}
-	r := m.attach(f, Options{far: true, Timeout: time.Minute, Root: fs.Root, Guest: &Guest{}, Versions: &Versions{
+	s, err := newResponder(f, Options{far: true, Log: slog.New(slog.DiscardHandler), Timeout: time.Minute, Root: fs.Root, Guest: &Guest{}, Versions: &Versions{
 		Find: func(string) (uint64, error) { return 1, nil },
 		Open: func(context.Context, uint64) (*fs.FS, func(), error) { return f, func() {}, nil },
-	}})
-	defer r.c.Close()
-	defer r.past.tidy(true)
-	v, err := r.version("one")
+	}}, link{lock: newMirror("").lockFor}, nil)
+	no(t, err)
+	defer s.end()
+	v, err := s.raw.version("one")
 	no(t, err)
 	defer v.done()
 	for i := range uint64(maxGuestLocks + 1) {

@@ -28,10 +28,13 @@ func lockOf(in *gofuse.LkIn) fs.Lock {
 }
 
 // GetLk answers GETLK.
-func (r *raw) GetLk(_ <-chan struct{}, in *gofuse.LkIn, out *gofuse.LkOut) gofuse.Status {
+func (r *raw) GetLk(cancel <-chan struct{}, in *gofuse.LkIn, out *gofuse.LkOut) gofuse.Status {
 	r = r.of(&in.NodeId)
 	defer r.done()
-	l := r.c.LockedBy(r.node(in.NodeId), lockOf(in))
+	l, err := r.c.LockedBy(r.waits, r.node(in.NodeId), lockOf(in))
+	if err != nil {
+		return lockStatus(err, cancel)
+	}
 	out.Lk = gofuse.FileLock{Start: uint64(l.From), End: uint64(l.To), Typ: unix.F_UNLCK, Pid: l.PID}
 	switch l.Kind {
 	case fs.ReadLock:
@@ -43,17 +46,27 @@ func (r *raw) GetLk(_ <-chan struct{}, in *gofuse.LkIn, out *gofuse.LkOut) gofus
 }
 
 // SetLk answers SETLK.
-func (r *raw) SetLk(_ <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
+func (r *raw) SetLk(cancel <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
 	r = r.of(&in.NodeId)
 	defer r.done()
-	return status(r.c.Lock(r.ctx(), r.node(in.NodeId), lockOf(in), nil))
+	return lockStatus(r.c.Lock(r.waits, r.node(in.NodeId), lockOf(in), nil), cancel)
 }
 
 // SetLkw answers SETLKW. It waits for as long as the program does.
 func (r *raw) SetLkw(cancel <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
 	r = r.of(&in.NodeId)
 	defer r.done()
-	return status(r.c.Lock(r.life, r.node(in.NodeId), lockOf(in), cancel))
+	return lockStatus(r.c.Lock(r.waits, r.node(in.NodeId), lockOf(in), cancel), cancel)
+}
+
+// postponed is the status of a request whose wait a pause has ended. The kernel never sees it.
+const postponed = gofuse.Status(unix.ERESTART)
+
+func lockStatus(err error, cancel <-chan struct{}) gofuse.Status {
+	if err == fs.ErrInterrupted && !isClosed(cancel) {
+		return postponed
+	}
+	return status(err)
 }
 
 // unlock gives back what a program has locked in a file that it closes.
@@ -80,9 +93,10 @@ type mirror struct {
 	files map[mirrored]int // open files: each has the locks of one holder
 }
 
+// mirrored is an inode and a holder of locks.
 type mirrored struct {
-	ino uint64
-	who fs.LockHolder
+	Ino, Client, Owner uint64
+	Flock              bool
 }
 
 func newMirror(dir string) *mirror { return &mirror{dir: dir, files: map[mirrored]int{}} }
@@ -98,18 +112,21 @@ func (m *mirror) open(on bool) {
 	}
 }
 
-// lock is fs.ClientOptions.Lock.
-func (m *mirror) lock(ino uint64, who fs.LockHolder, l fs.Lock) error {
+// lockFor is fs.ClientOptions.Lock.
+func (m *mirror) lockFor(ino uint64, who fs.LockHolder, l fs.Lock) error {
+	return m.lock(mirrored{ino, who.Client.ID(), who.Owner, who.Flock}, l)
+}
+
+func (m *mirror) lock(k mirrored, l fs.Lock) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	k := mirrored{ino, who}
 	fd, there := m.files[k]
 	if !m.on || !there && l.Kind == fs.Unlock {
 		return nil
 	}
 	if !there {
 		var err error
-		if fd, err = m.file(ino); err != nil {
+		if fd, err = m.file(k.Ino); err != nil {
 			return err
 		}
 		m.files[k] = fd

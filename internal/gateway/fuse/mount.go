@@ -14,7 +14,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -44,6 +43,10 @@ type Options struct {
 	Versions *Versions
 	// Timeout bounds each request of the kernel (2 minutes).
 	Timeout time.Duration
+	// Owner and Place are those of fs.SessionOptions.
+	Owner, Place string
+	// Leaving, when it is closed, has Serve pause the mount and return.
+	Leaving <-chan struct{}
 
 	Log *slog.Logger
 
@@ -52,25 +55,7 @@ type Options struct {
 	fence *fence // of Replace
 }
 
-// Mount is a mounted file system.
-type Mount struct {
-	raw    *raw
-	server *gofuse.Server
-	dir    string
-	minor  int     // of the device number, which names the connection
-	mirror *mirror // nil for one without the lease
-	log    *slog.Logger
-	wg     sync.WaitGroup
-	done   chan struct{}
-	lost   chan struct{} // of a far one: closed when its server is
-	hangUp func()        // of a far one that is not root's: it answers with errors from then on
-	ctx    context.Context
-	cancel context.CancelFunc
-}
-
-// New mounts a file system on a directory and serves it until Unmount, or until
-// someone else unmounts it.
-func New(f *fs.FS, dir string, o Options) (*Mount, error) {
+func (o *Options) defaults(dir string) {
 	if o.Timeout <= 0 {
 		o.Timeout = 2 * time.Minute
 	}
@@ -80,81 +65,166 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	m := &Mount{dir: dir, log: o.Log.With("mount", cmp.Or(o.meant, dir)), done: make(chan struct{})}
-	m.ctx, m.cancel = context.WithCancel(context.Background())
-	r := m.attach(f, o)
-	var answers gofuse.RawFileSystem = fenced{r, o.fence}
-	if o.Guest != nil { // its relay has the fence
-		answers = &guestFS{raw: r, owner: gofuse.Owner{Uid: o.Guest.UID, Gid: o.Guest.GID}}
+	o.Log = o.Log.With("mount", cmp.Or(o.meant, dir))
+}
+
+// Mount is a mounted file system.
+type Mount struct {
+	raw    *raw // nil for a far one
+	dev    *device
+	dir    string
+	minor  int          // of the device number, which names the connection
+	mirror *mirror      // nil for one without the lease
+	relock func() error // gives the mirror all locks again
+	fence  *fence
+	log    *slog.Logger
+	wg     sync.WaitGroup
+	hangUp func() // of a far one that is not root's: it answers with errors from then on
+
+	done     chan struct{} // see Done
+	lost     chan struct{} // see Lost
+	pausing  chan struct{} // closed by Pause
+	released chan struct{} // closed when the device is, or has gone to paused
+
+	pauseOnce sync.Once
+	resumable atomic.Bool // it is set up, and nothing has gone wrong
+	giveUp    func()      // ends the requests that run, or the connection to the server
+
+	mu     sync.Mutex // held while the device is released
+	paused *Paused    // until Pause has returned it
+}
+
+func newMount(dir string, dev *device, o Options) *Mount {
+	return &Mount{
+		dir: dir, dev: dev, fence: o.fence, log: o.Log,
+		done: make(chan struct{}), lost: make(chan struct{}), pausing: make(chan struct{}), released: make(chan struct{}),
 	}
-	server, err := gofuse.NewServer(answers, dir, mountOptions(o, r.asks))
+}
+
+// New mounts a file system on a directory and serves it until Unmount or Pause, until
+// someone else unmounts it, or until the file system is closed, which pauses it.
+func New(f *fs.FS, dir string, o Options) (*Mount, error) {
+	o.defaults(dir)
+	fd, err := mountDevice(dir, o, maxTransfer)
 	if err != nil {
-		r.c.Close()
-		m.cancel()
 		return nil, fmt.Errorf("mount %s: %v: %w", dir, err, atoll.ErrUnsupported)
 	}
-	m.server, r.server = server, server
-	m.wg.Go(func() {
-		server.Serve()
-		m.cancel()
-		r.c.Close()
-		if r.past != nil {
-			r.past.tidy(true)
-		}
-		close(m.done)
-	})
-	m.wg.Go(r.tell)
-	m.wg.Go(func() { r.tend(o.Timeout) })
-	if err := server.WaitMount(); err != nil {
-		return nil, errors.Join(fmt.Errorf("mount %s: %v: %w", dir, err, atoll.ErrUnavailable), m.Unmount(true))
-	}
+	m := newMount(dir, newDevice(fd, maxMessage), o)
+	m.mirror = newMirror(dir)
 	m.tune()
+	s, _ := newResponder(f, o, m.link(), nil) // only a ticket can be refused
+	if s.raw.asks {
+		m.mirror = nil
+	}
+	answer, err := s.negotiate(m.dev.next(make([]byte, maxMessage)))
+	if err != nil {
+		s.end()
+		close(m.released)
+		return nil, errors.Join(fmt.Errorf("mount %s: %w", dir, err), unix.Close(fd), unmount(dir, unix.MNT_DETACH))
+	}
+	m.dev.write(answer, nil)
+	m.serve(s, nil)
+	askOnce(dir)
+	m.tune() // INIT has lowered the read-ahead
 	if m.mirror != nil {
 		m.mirror.open(true)
-		if err := r.c.Relock(); err != nil {
+		if err := m.relock(); err != nil {
 			return nil, errors.Join(fmt.Errorf("mount %s: take over locks: %w", dir, err), m.Abort())
 		}
 	}
+	m.resumable.Store(true)
 	return m, nil
 }
 
-// attach makes the mount a client of the file system, with the lease if that can be had.
-func (m *Mount) attach(f *fs.FS, o Options) *raw {
-	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), f: f, root: o.Root, notices: newNotices(m.log), life: m.ctx}
-	if o.Versions != nil {
-		r.past = newPast(*o.Versions)
+// link connects a responder to the device.
+func (m *Mount) link() link {
+	mirror := cmp.Or(m.mirror, newMirror(m.dir))
+	return link{
+		reply:  func(head, data []byte) { m.dev.write(head, data) },
+		notify: func(message []byte) unix.Errno { return m.dev.write(message, nil) },
+		lock:   mirror.lockFor,
+		pause:  m.pause,
+		fail: func() {
+			m.resumable.Store(false)
+			go m.pause() // which waits for the caller
+		},
 	}
-	r.renew(m.ctx, o.Timeout)
-	mirror := newMirror(m.dir)
-	attached := make(chan struct{})
-	defer close(attached)
-	if o.Guest != nil {
-		r.maxLocks = maxGuestLocks
+}
+
+// serve has a responder answer some requests of before a pause, and all that come.
+func (m *Mount) serve(s *responder, waiters [][]byte) {
+	m.raw, m.relock = s.raw, s.raw.c.Relock
+	m.mu.Lock()
+	m.giveUp = s.cancel
+	m.mu.Unlock()
+	for _, p := range waiters {
+		m.dev.readers.Go(func() { s.handle(p) })
 	}
-	r.c = f.Attach(fs.ClientOptions{
-		Hold: true, KeepAtime: o.Flags&syscall.MS_NOATIME != 0, Lock: mirror.lock, Demoted: r.demoted, MaxLocks: r.maxLocks,
-		Notify: func(ch fs.Change) { <-attached; r.notify(ch) },
+	m.dev.start(s.handle, 0)
+	s.start()
+	m.wg.Go(func() {
+		select {
+		case <-m.dev.gone:
+			s.cancel()
+		case <-m.released:
+		}
 	})
-	if r.asks = o.far || !r.c.Lease(r.recall); !r.asks {
-		r.valid, m.mirror = validity, mirror
+	m.wg.Go(func() {
+		outcome, locks := m.done, -1
+		var t *ticket
+		select {
+		case <-m.dev.gone:
+		case <-m.pausing:
+			var err error
+			if t, locks, err = m.park(s); err != nil {
+				m.log.Warn("mount not paused; its open files will return errors", "err", err)
+			}
+			outcome = m.lost
+		}
+		s.cancel()
+		m.dev.stop()
+		s.end()
+		m.release(t, locks)
+		close(outcome)
+	})
+}
+
+// park pauses a mount that is served here. locks is the mirror's stash, or -1.
+func (m *Mount) park(s *responder) (t *ticket, locks int, err error) {
+	if !m.resumable.Load() {
+		return nil, -1, errors.Join(ErrNotResumable, m.cut())
 	}
-	m.raw = r
-	return r
+	s.suspend()
+	if locks, err = m.mirror.stash(); err != nil {
+		return nil, -1, errors.Join(err, m.cut())
+	}
+	m.dev.stop()
+	t, err = s.park()
+	return t, locks, err
+}
+
+// release ends the use of the device. With a ticket the mount is paused; else it ends.
+func (m *Mount) release(t *ticket, locks int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	defer close(m.released)
+	p := &Paused{minor: m.minor, dev: m.dev.fd, locks: locks, ticket: t, until: time.Now().Add(fs.MaxPause), fence: m.fence, marker: -1}
+	if t != nil && m.resumable.Load() {
+		m.paused = p
+	} else {
+		p.close()
+	}
 }
 
 // maxTransfer is the most that one request reads or writes.
 const maxTransfer = 1 << 20
 
+// mountOptions say what the library agrees with the kernel.
 func mountOptions(o Options, asks bool) *gofuse.MountOptions {
 	mo := &gofuse.MountOptions{
-		FsName: o.Name, Name: "atoll",
-		Options:       []string{"default_permissions"},
-		AllowOther:    o.AllowOther || os.Getuid() == 0,
-		MaxWrite:      maxTransfer,
-		MaxReadAhead:  maxTransfer,
-		MaxBackground: 128,
-		// The bytes are in memory, and a pipe holds less than MaxWrite.
-		DisableSplice:            true,
+		MaxWrite:                 maxTransfer,
+		MaxReadAhead:             maxTransfer,
+		MaxBackground:            128,
 		ExplicitDataCacheControl: true,
 		EnableSymlinkCaching:     true,
 		EnableAcl:                true,
@@ -167,18 +237,8 @@ func mountOptions(o Options, asks bool) *gofuse.MountOptions {
 		mo.DisabledCapabilities = gofuse.CAP_READDIRPLUS // it would not believe the attributes
 		mo.EnableLocks = true
 	}
-	if o.far { // what one message holds is bounded by the socket that they go through
+	if o.far { // a long message would hold up those behind it
 		mo.MaxWrite, mo.MaxReadAhead = farWrite, farWrite
-		return mo
-	}
-	if os.Getuid() == 0 {
-		mo.DirectMountStrict = true
-		mo.DirectMountFlags = syscall.MS_MGC_VAL | o.Flags // not 0, which means others
-		if o.ReadOnly {
-			mo.DirectMountFlags |= syscall.MS_RDONLY
-		}
-	} else if o.ReadOnly {
-		mo.Options = append(mo.Options, "ro")
 	}
 	return mo
 }
@@ -191,7 +251,9 @@ func (m *Mount) tune() {
 	if at == nil {
 		return
 	}
-	m.minor = at.minor
+	if m.minor == 0 {
+		m.minor = at.minor
+	}
 	if err := os.WriteFile(fmt.Sprintf("/sys/class/bdi/0:%d/read_ahead_kb", at.minor), []byte("4096"), 0); err != nil {
 		m.log.Debug("read-ahead not raised", "err", err)
 	}
@@ -294,7 +356,7 @@ func (m *Mount) Remount(flags uintptr, readOnly bool) error {
 // Dir returns where it is mounted.
 func (m *Mount) Dir() string { return m.dir }
 
-// Done is closed when the mount has ended.
+// Done is closed when the mount has ended, other than by a pause.
 func (m *Mount) Done() <-chan struct{} { return m.done }
 
 // Sync makes durable all that was written on the mount. It waits until ctx ends at most.
@@ -340,17 +402,12 @@ func (m *Mount) Unmount(force bool) error {
 	if m.mirror != nil { // its own files are no reason to stay
 		m.mirror.open(false)
 	}
-	var err error
-	if os.Getuid() == 0 || m.server == nil {
-		err = unmount(m.dir, flags)
-	} else if err = m.server.Unmount(); err != nil {
-		err = unix.EBUSY
-	}
+	err := unmount(m.dir, flags)
 	switch {
 	case errors.Is(err, unix.EBUSY):
 		if m.mirror != nil {
 			m.mirror.open(true)
-			err = m.raw.c.Relock()
+			err = m.relock()
 		} else {
 			err = nil
 		}
@@ -384,7 +441,8 @@ func (m *Mount) Abort() error {
 // ended waits for the end of the mount, at most so long.
 func (m *Mount) ended(most time.Duration) bool {
 	select {
-	case <-m.done:
+	case <-m.released:
+		m.dropPaused()
 		return true
 	case <-time.After(most):
 		return false
@@ -400,21 +458,21 @@ func (m *Mount) cut() error {
 		m.hangUp()
 		return nil
 	}
-	return cut(m.dir, m.minor)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if isClosed(m.released) {
+		return nil
+	}
+	return cutDevice(m.dev.fd, m.minor)
 }
 
 // Cut ends the mount but leaves it in the tree: programs get errors there, until Clear or
 // Replace.
 func (m *Mount) Cut() error {
-	if m.hangUp != nil {
-		return m.cut()
-	}
-	select {
-	case <-m.done: // its number may be another's by now
-	default:
-		if err := m.cut(); err != nil {
-			return err
-		}
+	m.resumable.Store(false)
+	if err := m.cut(); err != nil || m.hangUp != nil {
+		m.dropPaused()
+		return err
 	}
 	if !m.ended(10 * time.Second) {
 		return fmt.Errorf("end the mount on %s: requests are under way: %w", m.dir, atoll.ErrBusy)
@@ -426,14 +484,48 @@ func (m *Mount) Cut() error {
 	return nil
 }
 
-func cut(dir string, minor int) error {
-	file := fmt.Sprintf("%s/%d/abort", control, minor)
-	if _, err := os.Stat(file); err != nil {
+// openAbort opens the file that ends a connection; nil if there is none. The file stays that
+// connection's when its number goes to another.
+func openAbort(minor int) (*os.File, error) {
+	name := fmt.Sprintf("%s/%d/abort", control, minor)
+	if _, err := os.Stat(name); err != nil {
 		if err := unix.Mount("fusectl", control, "fusectl", 0, ""); err != nil && !errors.Is(err, unix.EBUSY) {
-			return fmt.Errorf("mount %s: %w", control, err)
+			return nil, fmt.Errorf("mount %s: %w", control, err)
 		}
 	}
-	if err := os.WriteFile(file, []byte("1"), 0); err != nil && !errors.Is(err, os.ErrNotExist) {
+	file, err := os.OpenFile(name, os.O_WRONLY, 0)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	}
+	return file, err
+}
+
+// abort ends the connection of a number, if that is still the one meant.
+func abort(minor int, meant func() bool) error {
+	file, err := openAbort(minor)
+	if file == nil {
+		return err
+	}
+	if meant() {
+		_, err = file.WriteString("1")
+	}
+	return errors.Join(err, file.Close())
+}
+
+// cutDevice ends the connection of a device, which has its number for as long as it is connected.
+func cutDevice(dev, minor int) error {
+	if disconnected(dev) {
+		return nil
+	}
+	if err := abort(minor, func() bool { return !disconnected(dev) }); err != nil {
+		return fmt.Errorf("end a connection of FUSE: %w", err)
+	}
+	return nil
+}
+
+// cut ends the connection of a number, if that is still mounted on a directory.
+func cut(dir string, minor int) error {
+	if err := abort(minor, func() bool { at := find(dir); return at != nil && at.minor == minor }); err != nil {
 		return fmt.Errorf("end the connection of %s: %w", dir, err)
 	}
 	return nil
@@ -468,9 +560,15 @@ func Leave(dir string) error {
 // Found tells which file system of Atoll is mounted on a directory, empty for none, and
 // whether anybody who serves it answers within the time.
 func Found(dir string, within time.Duration) (name string, served bool) {
+	name, err := Probe(dir, within)
+	return name, err == nil
+}
+
+// Probe is Found that tells why a mount is not served: ErrTimeout if it is slow or paused.
+func Probe(dir string, within time.Duration) (name string, err error) {
 	at := find(dir)
 	if at == nil {
-		return "", false
+		return "", atoll.ErrNotExist
 	}
 	answer := make(chan error, 1)
 	go func() { // stays until the mount ends, if nobody answers
@@ -479,9 +577,9 @@ func Found(dir string, within time.Duration) (name string, served bool) {
 	}()
 	select {
 	case err := <-answer:
-		return at.source, err == nil
+		return at.source, err
 	case <-time.After(within):
-		return at.source, false
+		return at.source, atoll.ErrTimeout
 	}
 }
 
@@ -489,7 +587,7 @@ func Found(dir string, within time.Duration) (name string, served bool) {
 // root of the mount, which the kernel calls 1.
 type raw struct {
 	gofuse.RawFileSystem
-	server  *gofuse.Server // nil before it serves
+	server  *notifier
 	f       *fs.FS
 	c       *fs.Client
 	root    uint64
@@ -498,7 +596,8 @@ type raw struct {
 	notices *notices
 	asks    bool            // it has no lease: the kernel asks before it believes what it has
 	life    context.Context // of the mount
-	files   atomic.Uint64   // opened so far
+	waits   context.Context // of requests for locks; a pause ends it
+	files   atomic.Uint64   // the number of the last file that was opened
 
 	maxLocks int // of the present and of each open version; 0 for no bound
 

@@ -28,6 +28,10 @@ type notices struct {
 	given atomic.Uint64 // that the kernel has heard of
 	names answered
 	log   *slog.Logger
+
+	resumed  bool          // the mount was paused
+	backlog  []fs.Change   // what it has missed; counts as one in asked
+	caughtUp chan struct{} // closed when the kernel has heard of that
 }
 
 // notice is a change, or a mark behind some: done is closed when its turn has come.
@@ -37,7 +41,7 @@ type notice struct {
 }
 
 func newNotices(log *slog.Logger) *notices {
-	return &notices{queue: make(chan notice, noticesMost), log: log, names: answered{seed: maphash.MakeSeed(), begun: time.Now()}}
+	return &notices{queue: make(chan notice, noticesMost), log: log, caughtUp: make(chan struct{}), names: answered{seed: maphash.MakeSeed(), begun: time.Now()}}
 }
 
 // notify queues what others changed: told from their request, the kernel could
@@ -54,11 +58,8 @@ func (r *raw) notify(ch fs.Change) {
 	// A kernel that asks each time hears only of names whose files it is to let go of, and of
 	// changes that the time of a file hides. More would do harm: it does not believe an answer
 	// that a notice has overtaken, and goes on with what it had.
-	switch {
-	case ch.Gone != 0 && r.c.Holding(ch.Gone):
-		r.hint(fs.Change{Parent: ch.Parent, Name: ch.Name})
-	case ch.Dated && r.c.Holding(ch.Ino):
-		r.hint(fs.Change{Ino: ch.Ino, Data: true})
+	if hint, ok := r.c.Hint(ch); ok {
+		r.hint(hint)
 	}
 }
 
@@ -97,14 +98,49 @@ func (r *raw) recall() {
 	}
 }
 
-// tell passes notices on to the kernel until the mount ends.
-func (r *raw) tell() {
+// catchUp tells the kernel of a resumed mount what it has missed, unless ctx ends first.
+func (r *raw) catchUp(ctx context.Context) error {
+	n := r.notices
+	if !n.resumed {
+		close(n.caughtUp)
+		return nil
+	}
+	for ; len(n.backlog) > 0; n.backlog = n.backlog[1:] {
+		if ctx.Err() != nil {
+			return nil
+		}
+		r.invalidate(n.backlog[0])
+	}
+	n.backlog = nil
+	n.given.Add(1)
+	close(n.caughtUp)
+	if r.past != nil {
+		r.server.InodeNotify(hallID, 0, 0)
+	}
+	if err := r.c.CaughtUp(); err != nil {
+		return err
+	}
+	return r.c.Relock()
+}
+
+// untold takes the changes that the kernel has not heard of, after tell has returned.
+func (n *notices) untold() []fs.Change {
+	list := n.backlog
+	for len(n.queue) > 0 {
+		if next := <-n.queue; next.done == nil {
+			list = append(list, next.Change)
+		}
+	}
+	return list
+}
+
+// tell passes notices on to the kernel until ctx ends.
+func (r *raw) tell(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
-	for {
+	for ctx.Err() == nil {
 		select {
-		case <-r.life.Done():
-			return
+		case <-ctx.Done():
 		case <-tick.C:
 			if r.past != nil && r.past.read.Swap(false) {
 				r.server.InodeNotify(hallID, 0, 0)

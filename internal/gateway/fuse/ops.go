@@ -9,7 +9,6 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
@@ -306,26 +305,11 @@ func (r *raw) Read(_ <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.Rea
 	if in.Flags&syscall.O_NOATIME != 0 {
 		read = r.c.Peek
 	}
-	b := host.Alloc(min(len(buf), maxTransfer)) // which disks fill faster than buf
-	n, err := read(r.ctx(), r.node(in.NodeId), b.Bytes(), int64(in.Offset))
-	if err != nil || n == 0 {
-		b.Release()
-		return gofuse.ReadResultData(nil), status(err)
+	n, err := read(r.ctx(), r.node(in.NodeId), buf, int64(in.Offset))
+	if err != nil {
+		return nil, status(err)
 	}
-	b.SetLen(n)
-	return readResult{b}, gofuse.OK
-}
-
-// readResult is a gofuse.ReadResult in a buffer of ours. The library sends what Slices returns
-// before it calls Done, but what Bytes returns afterwards.
-type readResult struct{ buf *host.Buffer }
-
-func (r readResult) Slices() ([][]byte, gofuse.Status) { return [][]byte{r.buf.Bytes()}, gofuse.OK }
-func (r readResult) Size() int                         { return len(r.buf.Bytes()) }
-func (r readResult) Done()                             { r.buf.Release() }
-
-func (r readResult) Bytes(p []byte) ([]byte, gofuse.Status) {
-	return append(p[:0], r.buf.Bytes()...), gofuse.OK
+	return gofuse.ReadResultData(buf[:n]), gofuse.OK
 }
 
 // Writev answers WRITE.
@@ -504,8 +488,16 @@ func (r *raw) ReadDirPlus(_ <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirE
 	return status(r.c.ReadDirAttr(dir, in.Offset, add))
 }
 
-// StatFs answers STATFS.
+// StatFs answers STATFS, only while the kernel's caches are up to date. So programs can wait for
+// the end of a pause with it. No other request could wait like this: notices need their locks.
 func (r *raw) StatFs(_ <-chan struct{}, h *gofuse.InHeader, out *gofuse.StatfsOut) gofuse.Status {
+	select {
+	case <-r.notices.caughtUp:
+	case <-r.waits.Done():
+	}
+	if r.waits.Err() != nil {
+		return postponed
+	}
 	ino := r.node(h.NodeId)
 	if ino >= hallID { // versions take the room of the present
 		ino = r.root
@@ -564,7 +556,7 @@ func (r *raw) SetXAttr(_ <-chan struct{}, in *gofuse.SetXAttrIn, name string, da
 	r = r.of(&in.NodeId)
 	defer r.done()
 	flags := in.Flags
-	if r.server.KernelSettings().Flags64()&gofuse.CAP_SETXATTR_EXT != 0 && in.SetXAttrFlags&gofuse.SETXATTR_ACL_KILL_SGID != 0 {
+	if r.server.capabilities&gofuse.CAP_SETXATTR_EXT != 0 && in.SetXAttrFlags&gofuse.SETXATTR_ACL_KILL_SGID != 0 {
 		flags |= fs.XattrKillGroup
 	}
 	return status(r.c.SetXattr(r.node(in.NodeId), name, data, flags))

@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -27,6 +28,9 @@ func fusermount(socket *os.File, args ...string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), fusermountWait)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "fusermount3", args...)
+	if cmd.Err != nil { // that of FUSE 2 does the same
+		cmd = exec.CommandContext(ctx, "fusermount", args...)
+	}
 	cmd.Env, cmd.Dir = []string{"LC_ALL=C", "_FUSE_COMMFD=3"}, "/"
 	if socket != nil {
 		cmd.ExtraFiles = []*os.File{socket}
@@ -43,10 +47,10 @@ func fusermount(socket *os.File, args ...string) error {
 	return fmt.Errorf("%s (%v): %w", bytes.TrimSpace(out), err, atoll.ErrDenied)
 }
 
-// mountDevice mounts a connection of FUSE for a relay, and returns its device.
-func mountDevice(dir string, o Options) (int, error) {
+// mountDevice mounts a connection of FUSE whose reads have up to maxRead bytes, and returns its device.
+func mountDevice(dir string, o Options, maxRead int) (int, error) {
 	if os.Getuid() != 0 {
-		return mountAsUser(dir, o)
+		return mountAsUser(dir, o, maxRead)
 	}
 	dev, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -56,21 +60,24 @@ func mountDevice(dir string, o Options) (int, error) {
 	if o.ReadOnly {
 		flags |= unix.MS_RDONLY
 	}
-	data := fmt.Sprintf("fd=%d,rootmode=40000,user_id=0,max_read=%d,default_permissions", dev, farWrite)
+	data := fmt.Sprintf("fd=%d,rootmode=40000,user_id=0,max_read=%d,default_permissions", dev, maxRead)
 	if o.Guest == nil {
 		data += ",group_id=0,allow_other"
 	} else {
 		data += fmt.Sprintf(",group_id=%d", o.Guest.GID)
 	}
-	if err := unix.Mount(o.Name, dir, kernelType, flags, data); err != nil {
+	if err := unix.Mount(cmp.Or(o.Name, "atoll"), dir, kernelType, flags, data); err != nil {
 		return 0, errors.Join(err, unix.Close(dev))
 	}
 	return dev, nil
 }
 
-func mountAsUser(dir string, o Options) (int, error) {
+func mountAsUser(dir string, o Options, maxRead int) (int, error) {
 	name := strings.NewReplacer(`\`, `\\`, ",", `\,`).Replace(o.Name)
-	words := fmt.Sprintf("fsname=%s,subtype=atoll,default_permissions,max_read=%d", name, farWrite)
+	words := fmt.Sprintf("fsname=%s,subtype=atoll,default_permissions,max_read=%d", name, maxRead)
+	if o.AllowOther {
+		words += ",allow_other"
+	}
 	if o.ReadOnly {
 		words += ",ro"
 	}

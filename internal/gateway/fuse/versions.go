@@ -143,7 +143,7 @@ func (r *raw) use(s *slot) (*raw, error) {
 		}
 		s.leave, s.raw = leave, &raw{
 			RawFileSystem: r.RawFileSystem, server: r.server, f: f, c: f.Attach(fs.ClientOptions{MaxLocks: r.maxLocks}), root: r.root,
-			valid: validity, base: s.no << slotShift, slot: s, asks: r.asks, notices: r.notices, life: r.life,
+			valid: validity, base: s.no << slotShift, slot: s, asks: r.asks, notices: r.notices, life: r.life, waits: r.waits,
 		}
 	}
 	p.open = append(slices.DeleteFunc(p.open, func(o *slot) bool { return o == s }), s)
@@ -178,6 +178,43 @@ func (p *past) tidy(all bool) {
 			delete(p.names, s.label)
 		}
 	}
+}
+
+// savedSlot is a slot in a ticket.
+type savedSlot struct {
+	No     uint64 `json:"no"`
+	Name   string `json:"name"`
+	Number uint64 `json:"number"`
+	Known  int64  `json:"known"`
+}
+
+func (p *past) save() (list []savedSlot) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, s := range p.slots {
+		list = append(list, savedSlot{s.no, s.name, s.number, s.known.Load()})
+	}
+	return list
+}
+
+// restore gives the node ids of before a pause their versions again.
+func (p *past) restore(list []savedSlot) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, saved := range list {
+		if saved.No > hallSlot && saved.No <= slotsMost {
+			s := &slot{label: label{saved.Name, saved.Number}, no: saved.No}
+			s.known.Store(saved.Known)
+			p.slots[s.no], p.names[s.label] = s, s
+		}
+	}
+}
+
+// hasLocks reports whether programs have locks in an open version.
+func (p *past) hasLocks() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.ContainsFunc(p.open, func(s *slot) bool { return len(s.raw.c.Locked()) > 0 })
 }
 
 // forgotten notes that the kernel has forgotten a node of a version, n times.

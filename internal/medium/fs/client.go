@@ -2,6 +2,7 @@ package fs
 
 import (
 	"context"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -40,11 +41,16 @@ type ClientOptions struct {
 	KeepAtime bool
 	// MaxLocks bounds the locks of a client that is not trusted; 0 for no bound.
 	MaxLocks int
+	// Session, unless nil, lets the client park. It needs Notify and Lock.
+	Session *SessionOptions
 }
 
 // Client is one user of a file system: a mount, or a gateway. All methods may be
 // called concurrently.
 type Client struct {
+	id      uint64
+	session *session // nil if it cannot park
+
 	f      *FS
 	o      ClientOptions
 	atime  atomic.Bool // whether reads set the time of access
@@ -72,7 +78,10 @@ func (l *clientList) all() []*Client {
 
 // Attach adds a client. Close it before the file system.
 func (f *FS) Attach(o ClientOptions) *Client {
-	c := &Client{f: f, o: o}
+	c := &Client{id: rand.Uint64(), f: f, o: o}
+	if o.Session != nil {
+		c.interpose(*o.Session)
+	}
 	c.KeepAtime(o.KeepAtime)
 	for i := range c.holds {
 		c.holds[i].m = map[uint64]uint64{}

@@ -3,6 +3,7 @@ package fs
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -107,16 +108,28 @@ func (f *FS) reapUnlinked(ctx context.Context) bool {
 	return f.reapAll() == nil // else the reaper retries and reports it
 }
 
-// dropOrphans deletes what had no name when the file system ended.
-func (f *FS) dropOrphans() error {
-	err := f.index.scan([]byte{keyOrphan}, []byte{keyOrphan + 1}, func(k, _ []byte) (bool, error) {
-		f.reaper.list = append(f.reaper.list, beUint64(k[1:]))
-		return true, nil
+// dropOrphans deletes what had no name when the file system ended, unless a parked session holds
+// it. temps are those that may still get one.
+func (f *FS) dropOrphans(temps []uint64) error {
+	err := f.eachOrphan(func(ino uint64) error {
+		if f.held(ino) {
+			_, temp := slices.BinarySearch(temps, ino)
+			return f.keepOrphan(ino, temp)
+		}
+		f.reaper.list = append(f.reaper.list, ino)
+		return nil
 	})
 	if err != nil {
 		return err
 	}
 	return f.reapAll()
+}
+
+// eachOrphan calls fn with the inodes that have no name, in ascending order.
+func (f *FS) eachOrphan(fn func(ino uint64) error) error {
+	return f.index.scan([]byte{keyOrphan}, []byte{keyOrphan + 1}, func(k, _ []byte) (bool, error) {
+		return true, fn(beUint64(k[1:]))
+	})
 }
 
 // free adds to a batch that pages are not used any more. They are given out again
@@ -166,6 +179,7 @@ func (f *FS) discarder() {
 		case <-f.ctx.Done():
 			return
 		case <-tick.C:
+			f.expireSessions(time.Now())
 			if err := f.fold(f.ctx); err != nil && f.ctx.Err() == nil {
 				f.log.Warn("directory totals not updated; retrying", "err", err)
 			}

@@ -36,15 +36,18 @@
 //	    allocator. In several extents it is only if the index says in how many, and
 //	    then it is never written again. Free pages are holes of the volume, also after
 //	    a crash.
-//	F5  An inode without a name is deleted when no client holds it, after a crash
-//	    at once.
+//	F5  An inode without a name is deleted when no client or parked session holds it,
+//	    after a crash at once.
 //	F6  When a call that changes something returns, the client that has the lease
-//	    has nothing older in its cache.
+//	    has nothing older in its cache, unless it is suspended (F9).
 //	F7  A failed read is an error, never an absent key. If it comes after memory was
 //	    changed, or a commit fails, the file system fails: every call returns an error
 //	    until it is opened again from what is durable.
 //	F8  What adds data is admitted by the volume before anything changes, with no lock
 //	    held, and is then written from the reserve. What removes is never refused.
+//	F9  A session resumes only with all that was acknowledged to it, and with all its
+//	    locks. While the one with the lease is suspended nobody else gets a lock, and
+//	    its kernel learns of an unlock after the changes that came before.
 //
 // # Locks
 //

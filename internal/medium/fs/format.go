@@ -34,6 +34,7 @@ import (
 //	e                the present era
 //	k                how long what is removed is kept, in nanoseconds
 //	l inode dir      how many names a file has there that has or had several
+//	m                parked sessions of mounts, from a close to the next open
 //
 // A cookie is the hash of the name (xxHash, 55 bits) and 7 bits that tell names of
 // equal hash apart.
@@ -56,6 +57,8 @@ const (
 	keyEra     = 'e'
 	keyNames   = 'l'
 	keyTrash   = 'k'
+
+	keySessions = 'm'
 )
 
 const (

@@ -31,6 +31,12 @@ type Options struct {
 	// open it too. A new one has no totals then.
 	Older bool
 
+	// Medium and Epoch name this opening of a working state, Medium and Version a version. The
+	// epoch rises by one from each owner to the next. Without them no mount resumes after a Close.
+	Medium, Epoch, Version uint64
+	// Restored says that this is not the first opening in its epoch.
+	Restored bool
+
 	// UID and GID own the root directory of a new file system.
 	UID, GID uint32
 
@@ -91,8 +97,9 @@ type FS struct {
 	open        context.Context // ends when Close or Abort begins; for operations that wait for space
 	stopWaiting context.CancelFunc
 
-	closed atomic.Bool
-	users  atomic.Int64 // operations that run
+	closing atomic.Bool // clients are asked to pause
+	closed  atomic.Bool
+	users   atomic.Int64 // operations that run
 }
 
 // Open opens the file system on a volume, which is in writethrough mode, or makes
@@ -192,7 +199,11 @@ func (f *FS) load(ctx context.Context) error {
 	if err := f.room.recover(); err != nil {
 		return err
 	}
-	return f.dropOrphans()
+	temps, err := f.loadSessions()
+	if err != nil {
+		return err
+	}
+	return f.dropOrphans(temps)
 }
 
 // checkBlank makes sure that an index which names no file system has not lost one: it is
@@ -354,6 +365,9 @@ func (f *FS) Freeze(ctx context.Context, fn func(context.Context) error) error {
 // Close writes what is in memory and stops. The FS is unusable after it, whether
 // or not it returns an error; calls that come later get ErrClosed.
 func (f *FS) Close(ctx context.Context) error {
+	if !f.closed.Load() {
+		f.pauseClients(ctx)
+	}
 	if f.closed.Swap(true) {
 		return nil
 	}
@@ -367,6 +381,9 @@ func (f *FS) Close(ctx context.Context) error {
 	f.wg.Wait()
 	if !f.opts.ReadOnly && err == nil && f.index.Prepared() { // else nobody has changed anything
 		err = f.finish(ctx)
+	}
+	if !f.opts.ReadOnly && err == nil {
+		err = f.saveSessions()
 	}
 	f.giveMemory()
 	f.dropClaim()

@@ -11,7 +11,14 @@ import (
 // before has left the cache. No lock is held meanwhile, so the client's own calls go on. Two
 // with a lease could wait for each other.
 func (c *Client) Lease(recall func()) bool {
-	c.recall = recall
+	if s := c.session; s == nil {
+		c.recall = recall
+	} else {
+		s.recall.Store(&recall)
+		c.f.evict(func(o *Client) bool {
+			return o.HasLease() && (s.place != "" && s.place == o.session.place || time.Since(o.session.parked) > lockGrace)
+		})
+	}
 	return c.f.opts.ReadOnly || c.f.clients.lessee.CompareAndSwap(nil, c)
 }
 

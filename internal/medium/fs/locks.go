@@ -62,7 +62,8 @@ func (h *heldLock) blocks(l *heldLock) bool {
 const lockRetry = 50 * time.Millisecond
 
 // Lock takes, changes or gives back a lock. While another one is in its way it waits, or
-// with wait nil returns ErrLocked; when wait is closed it returns ErrInterrupted.
+// with wait nil returns ErrLocked; when wait is closed it returns ErrInterrupted. It always
+// waits while the client with the lease is suspended.
 func (c *Client) Lock(ctx context.Context, ino uint64, l Lock, wait <-chan struct{}) error {
 	if l.From < 0 || l.To < l.From {
 		return ErrInvalid
@@ -73,7 +74,7 @@ func (c *Client) Lock(ctx context.Context, ino uint64, l Lock, wait <-chan struc
 		}
 		changed, err := c.tryLock(ino, l)
 		c.f.exit()
-		if err != ErrLocked || wait == nil {
+		if err != errSuspended && (err != ErrLocked || wait == nil) {
 			return err
 		}
 		select {
@@ -92,13 +93,19 @@ func (c *Client) tryLock(ino uint64, l Lock) (changed <-chan struct{}, err error
 	h := heldLock{LockHolder{c, l.Owner, l.Flock}, l}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if l.Kind != Unlock && c.leaseSuspended() {
+		return t.changed, errSuspended
+	}
 	if c.o.MaxLocks > 0 {
 		defer t.dropIdle(ino, h)
 		if !t.allows(h) {
 			return nil, ErrNoLocks
 		}
 	}
-	if l.Kind != Unlock && slices.ContainsFunc(t.files[ino], func(o heldLock) bool { return o.blocks(&h) }) {
+	if i := slices.IndexFunc(t.files[ino], func(o heldLock) bool { return o.blocks(&h) }); l.Kind != Unlock && i >= 0 {
+		if s := t.files[ino][i].Client.session; s != nil {
+			s.wanted = true
+		}
 		return t.changed, ErrLocked
 	}
 	told := 0
@@ -200,11 +207,26 @@ func (t *lockTable) put(ino uint64, h heldLock) {
 }
 
 // LockedBy returns a lock that is in the way of another one; Unlock if there is none.
-func (c *Client) LockedBy(ino uint64, l Lock) Lock {
+// It waits while the client with the lease is suspended, and returns ErrInterrupted if ctx ends.
+func (c *Client) LockedBy(ctx context.Context, ino uint64, l Lock) (Lock, error) {
+	t := &c.f.locks
+	t.mu.Lock()
+	for c.leaseSuspended() {
+		t.mu.Unlock()
+		select {
+		case <-time.After(lockRetry):
+		case <-ctx.Done():
+			return Lock{}, ErrInterrupted
+		}
+		t.mu.Lock()
+	}
+	defer t.mu.Unlock()
+	return c.lockedBy(ino, l), nil
+}
+
+func (c *Client) lockedBy(ino uint64, l Lock) Lock {
 	t := &c.f.locks
 	h := heldLock{LockHolder{c, l.Owner, l.Flock}, l}
-	t.mu.Lock()
-	defer t.mu.Unlock()
 	if c.o.MaxLocks > 0 {
 		defer t.dropIdle(ino, h)
 	}

@@ -1,0 +1,223 @@
+package e2e_test
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/atollstore/atoll/internal/gateway/fuse"
+)
+
+// resident is testdata/resident.py on a mount.
+type resident struct {
+	t         *testing.T
+	dir, name string
+	cmd       *exec.Cmd
+	in        io.Writer
+	out       *bufio.Reader
+}
+
+// mountAt mounts a file system at a server until the test ends.
+func mountAt(s *server, name, dir string, flags ...string) string {
+	s.t.Helper()
+	dir = filepath.Join(s.dir, dir)
+	run(s.t, "mkdir", dir)
+	s.atoll(append([]string{"mount", name, dir}, flags...)...)
+	s.t.Cleanup(func() {
+		s.try("umount", "--force", dir)
+		eventually(s.t, "no process is left of "+dir, func() bool { return len(processesWith(dir)) == 0 })
+	})
+	return dir
+}
+
+// processesWith returns the command lines that end with an argument.
+func processesWith(arg string) (found []string) {
+	all, _ := filepath.Glob("/proc/[0-9]*/cmdline")
+	for _, path := range all {
+		if text, _ := os.ReadFile(path); strings.HasSuffix(string(text), "\x00"+arg+"\x00") {
+			found = append(found, string(text))
+		}
+	}
+	return found
+}
+
+func startResident(t *testing.T, dir, name string) *resident {
+	t.Helper()
+	r := &resident{t: t, dir: dir, name: name, cmd: exec.Command("python3", "testdata/resident.py", dir, name, tempDir(t))}
+	in, ierr := r.cmd.StdinPipe()
+	out, oerr := r.cmd.StdoutPipe()
+	r.cmd.Stderr, r.cmd.SysProcAttr = r.cmd.Stdout, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if err := errors.Join(ierr, oerr, r.cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	r.in, r.out = in, bufio.NewReader(out)
+	t.Cleanup(func() {
+		if t.Failed() { // it may wait for the mount
+			_ = fuse.Clear(dir)
+		}
+		r.end()
+	})
+	r.works("at first")
+	return r
+}
+
+func (r *resident) end() { _, _ = r.cmd.Process.Kill(), r.cmd.Wait() }
+
+// ask has it use all that it has open, and returns "ok\n" or its last words.
+func (r *resident) ask() string {
+	defer time.AfterFunc(patience, func() { _ = r.cmd.Process.Kill() }).Stop()
+	fmt.Fprintln(r.in)
+	line, _ := r.out.ReadString('\n')
+	if line != "ok\n" {
+		rest, _ := io.ReadAll(r.out)
+		line += string(rest)
+	}
+	return line
+}
+
+func (r *resident) works(when string) {
+	r.t.Helper()
+	begun := time.Now()
+	if got := r.ask(); got != "ok\n" {
+		r.t.Fatalf("%s the program on %s says: %s", when, r.dir, got)
+	}
+	r.t.Logf("%s the program %q has answered in %v", when, r.name, time.Since(begun).Round(time.Millisecond))
+}
+
+// allWork checks that each program goes on, and has its lock for those on every mount.
+func allWork(t *testing.T, when string, all ...*resident) {
+	t.Helper()
+	for _, r := range all {
+		r.works(when)
+		for _, other := range all {
+			path := filepath.Join(other.dir, r.name, "named")
+			if got := command(t, nil, "", "flock", "--nonblock", "--conflict-exit-code", "77", path, "true"); got.code != 77 {
+				t.Fatalf("%s %s is not locked: %+v", when, path, got)
+			}
+		}
+	}
+}
+
+// Programs go on across a restart, on the server's own mount and on a client's. After a crash they
+// get errors instead.
+func TestMountsOutliveRestart(t *testing.T) {
+	needRoot(t)
+	need(t, "python3", "flock")
+	t.Parallel()
+	s := startServer(t)
+	s.atoll("fs", "create", "files")
+	dir, idle := mountAt(s, "files", "m"), mountAt(s, "files", "idle")
+	all := []*resident{startResident(t, dir, "local"), startResident(t, mountAt(s, "files", "c", "--client"), "client")}
+	s.atoll("backup", "files@one")
+	version := mountAt(s, "files@one", "version")
+	device := run(t, "stat", "-c", "%d", version)
+	for round := range rounds(1, 20) {
+		s.stop()
+		if round == 0 {
+			if r := s.try("umount", dir); r.code != 6 || len(processesWith(dir)) != 1 {
+				t.Fatalf("unmounted while in use, or no holder: %+v, %q", r, processesWith(dir))
+			}
+			s.atoll("umount", idle)
+			eventually(t, "the holder goes with its mount", func() bool { return len(processesWith(idle)) == 0 })
+		}
+		s.start()
+		allWork(t, "after a restart", all...)
+	}
+	eventually(t, "the holder has exited", func() bool { return len(processesWith(dir)) == 0 })
+	s.mountedAgain(idle)
+	if run(t, "stat", "--cached=never", "-c", "%d", version) != device {
+		t.Error("the mount of a version was made again")
+	}
+	s.atoll("fs", "check", "files")
+
+	s.kill()
+	for _, r := range all {
+		if got := r.ask(); got == "ok\n" {
+			t.Errorf("the program on %s has not noticed the crash", r.dir)
+		}
+	}
+}
+
+// Programs go on while their file system moves and each server restarts.
+func TestMountsFollowFileSystem(t *testing.T) {
+	needRoot(t)
+	need(t, "python3", "flock")
+	c := &cluster{t: t}
+	first := startServer(t, "--host", "host1")
+	c.all = append(c.all, first)
+	a, b := c.join("gateway"), c.join("gateway")
+	first.atoll("fs", "create", "files")
+	all := []*resident{
+		startResident(t, mountAt(a, "files", "m"), "lease"), startResident(t, mountAt(b, "files", "m"), "remote"),
+		startResident(t, mountAt(first, "files", "c", "--client"), "client"),
+	}
+	for range rounds(1, 5) {
+		for _, to := range []*server{b, first, a} {
+			first.atoll("move", "files", "--to", to.api(), "--force")
+			allWork(t, "after a move to "+to.api(), all...)
+		}
+		for _, s := range []*server{a, b} {
+			s.stop()
+			s.start()
+			allWork(t, "after a restart of "+s.api(), all...)
+		}
+	}
+	first.atoll("fs", "check", "files")
+}
+
+// PostgreSQL sees no error while its mount's server restarts and its file system moves.
+func TestPostgresOutlivesRestarts(t *testing.T) {
+	needRoot(t)
+	bins, err := filepath.Glob("/usr/lib/postgresql/*/bin")
+	if err != nil || len(bins) == 0 || os.Getenv("ATOLL_LONG") == "" {
+		t.Skip("needs PostgreSQL and ATOLL_LONG")
+	}
+	s := startServer(t, "--host", "host1")
+	other := (&cluster{t: t, all: []*server{s}}).join("gateway")
+	s.atoll("fs", "create", "pg")
+	dir := mountAt(s, "pg", "m")
+	run(t, "sh", "-ec", fmt.Sprintf("cd %s; chmod 755 .; mkdir m/d s; chown postgres m/d s", s.dir))
+	as := func(line string) []string {
+		return []string{"-u", "postgres", "--", "sh", "-ec", "cd " + dir + "/d; PATH=" + bins[len(bins)-1] + ":$PATH; export PGHOST=" + s.dir + "/s; " + line}
+	}
+	postgres := func(line string) string {
+		t.Helper()
+		return strings.TrimSpace(run(t, "runuser", as(line)...))
+	}
+	postgres(`initdb -A trust --no-sync -k -D . >/dev/null
+		pg_ctl -w -t 120 -D . -l log -o "-k $PGHOST -c listen_addresses= -c shared_buffers=4MB" start >/dev/null`)
+	defer command(t, os.Environ(), "", "runuser", as("pg_ctl -m immediate -D . stop")...)
+	postgres("pgbench -iq postgres")
+	bench := exec.Command("runuser", as("until [ -e $PGHOST/enough ]; do pgbench -n -c 4 -T 3 postgres; done")...)
+	var said syncBuffer
+	bench.Stdout, bench.Stderr = &said, &said
+	if err := bench.Start(); err != nil {
+		t.Fatal(err)
+	}
+	restart := func() { s.stop(); s.start() }
+	moveTo := func(to *server) func() {
+		return func() { s.atoll("move", "pg", "--to", to.api(), "--force") }
+	}
+	for _, fault := range []func(){restart, restart, moveTo(other), moveTo(s), restart} {
+		const transactions = "psql -Atc 'select count(*) from pgbench_history'"
+		before := postgres(transactions)
+		eventually(t, "more transactions", func() bool { return postgres(transactions) != before })
+		fault()
+	}
+	run(t, "touch", s.dir+"/s/enough")
+	if err := bench.Wait(); err != nil {
+		t.Fatalf("pgbench: %v\n%s", err, said.tail(20))
+	}
+	const balanced = "select (select sum(abalance) from pgbench_accounts) = (select sum(delta) from pgbench_history)"
+	if out := postgres(`psql -Atqc checkpoint -c "` + balanced + `"; grep -E 'ERROR|PANIC|FATAL' log || true`); out != "t" {
+		t.Errorf("the balances are equal, and the errors are: %s", out)
+	}
+}

@@ -1,0 +1,111 @@
+package files
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/gateway/fuse"
+)
+
+const (
+	// pausedState begins the state of a mount whose programs wait.
+	pausedState = "paused"
+	// firstResumeRetry is the time before the second try to resume. It doubles up to lastResumeRetry.
+	firstResumeRetry = 20 * time.Millisecond
+	lastResumeRetry  = 500 * time.Millisecond
+)
+
+func (m *fileMount) isPaused() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.paused
+}
+
+// place names a mount point among those of all servers.
+func (f *Mounts) place(m *fileMount) string {
+	machine, _ := os.Hostname() // a name that is not unique costs a paused mount its open files
+	return fmt.Sprintf("%s:%s (%s)", machine, m.Dir, f.opts.Dir)
+}
+
+// holderSocket is where the holder of a mount listens. Its name is no longer than the API's socket's.
+func (f *Mounts) holderSocket(m *fileMount) string {
+	sum := sha256.Sum256([]byte(m.Dir))
+	return filepath.Join(f.opts.Dir, fmt.Sprintf("m%x", sum[:4])[:8])
+}
+
+// pause stops serving a mount and leaves its file system. It returns nil if the mount is to be ended.
+func (f *Mounts) pause(m *fileMount, now *mounted) *fuse.Paused {
+	paused, err := now.Pause()
+	if err != nil {
+		return nil
+	}
+	now.stay.Leave()
+	m.set(nil, pausedState)
+	return paused
+}
+
+// leave gives a paused mount that has been told to end to a holder, if the next server wants it.
+func (f *Mounts) leave(m *fileMount, paused *fuse.Paused) {
+	if m.keep && f.opts.Holder != nil {
+		err := paused.Hold(f.opts.Holder(m.Dir), f.holderSocket(m))
+		if err == nil {
+			f.log.Info("mount paused until the next start", "dir", m.Dir, "until", paused.Deadline().Format(time.RFC3339))
+			return
+		}
+		f.log.Warn("mount not kept; its open files will return errors", "dir", m.Dir, "err", err)
+	}
+	paused.Cut()
+	f.clear(m)
+}
+
+// takeHeld returns the mount that the last server has paused, or nil.
+func (f *Mounts) takeHeld(m *fileMount) *fuse.Paused {
+	paused, err := fuse.TakeHeld(f.holderSocket(m), m.Dir)
+	if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+		f.log.Warn("paused mount not taken over; mounting again", "dir", m.Dir, "err", err)
+	}
+	if paused != nil {
+		m.set(nil, pausedState)
+	}
+	return paused
+}
+
+// resume serves a paused mount again, wherever its file system is by now. If that fails it cuts
+// the mount, which is to be made again unless it is over.
+func (f *Mounts) resume(m *fileMount, paused *fuse.Paused) (now *mounted, over bool) {
+	ctx, cancel := f.untilEnd(m)
+	defer cancel()
+	ctx, expire := context.WithDeadline(ctx, paused.Deadline())
+	defer expire()
+	err := fuse.ErrNotResumable
+	for retry := firstResumeRetry; paused.Resumable(); retry = min(2*retry, lastResumeRetry) {
+		if now, err = f.attach(ctx, m, paused); err == nil {
+			f.log.Info("mount resumed", "medium", m.Name, "dir", m.Dir)
+			return now, false
+		}
+		if errors.Is(err, fuse.ErrNotResumable) || errors.Is(err, atoll.ErrNotExist) {
+			break
+		}
+		m.set(nil, pausedState+": "+err.Error())
+		select {
+		case <-m.end:
+			f.leave(m, paused)
+			return nil, true
+		case <-time.After(retry):
+		}
+	}
+	paused.Cut()
+	if name, _ := fuse.Found(m.Dir, answerWait); name == "" && !paused.Inherited() { // by umount
+		f.forget(m)
+		return nil, true
+	}
+	f.log.Warn("mount not resumed; its open files return errors", "medium", m.Name, "dir", m.Dir, "err", err)
+	m.set(nil, "the file system was restored or lost")
+	return nil, false
+}

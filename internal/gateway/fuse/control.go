@@ -1,0 +1,133 @@
+package fuse
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/fs"
+)
+
+// A relay and its server put messages of their own between those of FUSE: a request or an answer
+// with a reserved number, and JSON as its body. An older server answers them with ENOSYS, and an
+// older relay, which sends no hello, gets none.
+//
+//	relay: hello             after INIT: I can pause
+//	relay: resume, ticket    in the place of INIT
+//	server: resumed          or refused; if it is to be tried again, the connection ends
+//	relay: pause             asks for what follows, which the server may also begin
+//	server: stop             no more notices come
+//	relay: stopped           no more requests come
+//	server: parked, ticket   all answers were sent
+//
+// A mount that has the lease keeps it when its file system moves away. Then also:
+//
+//	server: notify, lock     calls for the kernel's caches and for the mirror
+//	relay: result            of a call
+//	relay: relock            the mirror has lost its locks
+const (
+	opControl = 0x41544c // no kernel's
+	controlID = 1 << 62  // the kernel counts its requests from 0
+)
+
+const (
+	kindHello   = "hello"
+	kindResume  = "resume"
+	kindResumed = "resumed"
+	kindRefused = "refused"
+	kindPause   = "pause"
+	kindStop    = "stop"
+	kindStopped = "stopped"
+	kindParked  = "parked"
+	kindNotify  = "notify"
+	kindLock    = "lock"
+	kindResult  = "result"
+	kindRelock  = "relock"
+)
+
+// controlMessage is one of them.
+type controlMessage struct {
+	Kind   string      `json:"kind"`
+	Ticket *ticket     `json:"ticket,omitempty"`
+	Reason string      `json:"reason,omitempty"`
+	Call   uint64      `json:"call,omitempty"`
+	Errno  unix.Errno  `json:"errno,omitempty"`
+	Notice []byte      `json:"notice,omitempty"`
+	Lock   *mirrorCall `json:"lock,omitempty"`
+}
+
+// mirrorCall is a lock for the mirror of a relay.
+type mirrorCall struct {
+	Ino    uint64      `json:"ino"`
+	Client uint64      `json:"client"`
+	Owner  uint64      `json:"owner"`
+	Flock  bool        `json:"flock,omitempty"`
+	Kind   fs.LockKind `json:"kind"`
+	From   int64       `json:"from"`
+	To     int64       `json:"to"`
+}
+
+func (c controlMessage) body() []byte {
+	text, _ := json.Marshal(c) // it has only numbers and texts
+	return text
+}
+
+// request returns the message as a relay sends it.
+func (c controlMessage) request() []byte {
+	p := append(make([]byte, requestHeader), c.body()...)
+	binary.NativeEndian.PutUint32(p, uint32(len(p)))
+	binary.NativeEndian.PutUint32(p[4:], opControl)
+	binary.NativeEndian.PutUint64(p[8:], controlID)
+	return p
+}
+
+// reply returns the message as a server sends it.
+func (c controlMessage) reply() []byte { return replyTo(controlID, 0, c.body()) }
+
+// parseControl reads a message that has a header of some size.
+func parseControl(p []byte, header int) (c controlMessage, err error) {
+	if err = json.Unmarshal(p[min(header, len(p)):], &c); err != nil {
+		return c, fmt.Errorf("control message of a mount: %v: %w", err, atoll.ErrInvalid)
+	}
+	switch {
+	case c.Ticket != nil:
+		return c, c.Ticket.check()
+	case c.Kind == kindResume, c.Kind == kindParked, c.Kind == kindLock && c.Lock == nil:
+		return c, fmt.Errorf("control message %q of a mount is incomplete: %w", c.Kind, atoll.ErrInvalid)
+	}
+	return c, nil
+}
+
+// presentTicket asks the server of a new connection to resume a mount.
+func presentTicket(conn net.Conn, t *ticket) error {
+	unreachable := func(err error) error { return fmt.Errorf("%v: %w", err, atoll.ErrUnreachable) }
+	request := controlMessage{Kind: kindResume, Ticket: t}.request()
+	if len(request) > maxMessage {
+		return fmt.Errorf("its ticket has %d bytes: %w", len(request), ErrNotResumable)
+	}
+	if err := send(conn, request); err != nil {
+		return unreachable(err)
+	}
+	defer time.AfterFunc(farStall, func() { _ = conn.Close() }).Stop()
+	p := make([]byte, replyRoom)
+	if _, err := io.ReadFull(conn, p[:replyHeader]); err != nil {
+		return unreachable(err)
+	}
+	size := int(binary.NativeEndian.Uint32(p))
+	if replyError(p) != 0 || size < replyHeader || size > len(p) {
+		return fmt.Errorf("the server runs an older release: %w", ErrNotResumable)
+	}
+	if _, err := io.ReadFull(conn, p[replyHeader:size]); err != nil {
+		return unreachable(err)
+	}
+	if c, err := parseControl(p[:size], replyHeader); err != nil || c.Kind != kindResumed {
+		return fmt.Errorf("the server says %q: %w", c.Reason, ErrNotResumable)
+	}
+	return nil
+}

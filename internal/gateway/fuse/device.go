@@ -1,0 +1,160 @@
+package fuse
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// maxMessage is the longest message of a mount that began at its primary.
+	maxMessage = maxTransfer + 8192
+	// writeHeaders is what precedes the data of a WRITE.
+	writeHeaders = requestHeader + 40
+	// smallRequest is up to what size a request is copied, so that one which waits holds no large buffer.
+	smallRequest = 512
+)
+
+// device reads the requests of a connection of FUSE. Unlike the library's own loop it can stop
+// between two requests, which leaves the others waiting in the kernel.
+type device struct {
+	fd     int
+	handle func(request []byte) // may use the bytes until it returns
+	fixed  bool                 // the number of readers is; else a busy one is replaced
+
+	buffers  sync.Pool
+	readers  sync.WaitGroup
+	idle     atomic.Int32 // readers that wait for a request
+	maxIdle  int32
+	stopping atomic.Bool
+	markGone func()        // closes gone
+	gone     chan struct{} // closed when the connection was unmounted or aborted
+}
+
+// newDevice reads messages of up to size bytes from fd, which stays the caller's.
+func newDevice(fd, size int) *device {
+	d := &device{fd: fd, maxIdle: int32(min(max(runtime.GOMAXPROCS(0), 2), 16)), gone: make(chan struct{})}
+	d.markGone = sync.OnceFunc(func() { close(d.gone) })
+	d.buffers.New = func() any {
+		const page = 4096
+		buf := make([]byte, page+size)[page-writeHeaders:] // data are copied fastest from the start of a page
+		return &buf
+	}
+	return d
+}
+
+// start has handle called with the requests: by so many readers, or with 0 by as many as needed.
+func (d *device) start(handle func([]byte), readers int) {
+	d.handle, d.fixed = handle, readers > 0
+	for range max(readers, 1) {
+		d.readers.Go(d.read)
+	}
+}
+
+// next waits for a request. It returns nil when no more are to be read.
+func (d *device) next(buf []byte) []byte {
+	for !d.stopping.Load() {
+		n, err := unix.Read(d.fd, buf)
+		switch {
+		case err == nil && n >= requestHeader:
+			return buf[:n]
+		case errors.Is(err, unix.EINTR), errors.Is(err, unix.EAGAIN), errors.Is(err, unix.ENOENT):
+		default: // ENODEV
+			d.markGone()
+			return nil
+		}
+	}
+	return nil
+}
+
+// read handles each request in the goroutine that has read it, which saves waking another.
+func (d *device) read() {
+	small := make([]byte, smallRequest)
+	for d.fixed || d.idle.Load() <= d.maxIdle {
+		buf := d.buffers.Get().(*[]byte)
+		d.idle.Add(1)
+		p := d.next(*buf)
+		last := d.idle.Add(-1) == 0
+		if p == nil {
+			return
+		}
+		if last && !d.fixed && !isForget(opcode(p)) { // those come in floods, and wait for little
+			d.readers.Go(d.read)
+		}
+		if len(p) > len(small) {
+			d.handle(p)
+			d.buffers.Put(buf)
+			continue
+		}
+		p = small[:copy(small, p)]
+		d.buffers.Put(buf)
+		d.handle(p)
+	}
+}
+
+// stop returns when all requests that were read have been handled, and no more are read.
+func (d *device) stop() {
+	d.stopping.Store(true)
+	_ = unix.SetNonblock(d.fd, true) // fails only for a bad descriptor
+	stopped := make(chan struct{})
+	go func() {
+		d.readers.Wait()
+		close(stopped)
+	}()
+	for pause := time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
+		if d.idle.Load() > 0 {
+			d.wakeReaders()
+		}
+		select {
+		case <-stopped:
+			_ = unix.SetNonblock(d.fd, false)
+			return
+		case <-time.After(pause):
+		}
+	}
+}
+
+// wakeReaders makes blocked reads begin again, and so notice O_NONBLOCK. Closing the descriptor
+// would not wake them. The Go runtime sends itself SIGURG all the time, so one more does no harm.
+func (d *device) wakeReaders() {
+	reading := fmt.Sprintf("%d %#x ", unix.SYS_READ, d.fd)
+	for _, name := range entries("/proc/self/task") {
+		call, err := os.ReadFile("/proc/self/task/" + name + "/syscall")
+		if thread, _ := strconv.Atoi(name); err != nil || strings.HasPrefix(string(call), reading) {
+			_ = unix.Tgkill(os.Getpid(), thread, unix.SIGURG) // it may have ended
+		}
+	}
+}
+
+// write sends the kernel one message, of one or two parts. The kernel refuses answers to requests
+// that were interrupted, and notices about what it does not know.
+func (d *device) write(head, data []byte) unix.Errno {
+	for {
+		var err error
+		if len(data) == 0 {
+			_, err = unix.Write(d.fd, head)
+		} else {
+			_, err = unix.Writev(d.fd, [][]byte{head, data})
+		}
+		if errno, _ := err.(unix.Errno); errno != unix.EINTR {
+			return errno
+		}
+	}
+}
+
+// disconnected reports whether a device's mount was unmounted or aborted.
+func disconnected(fd int) bool {
+	for {
+		if n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd)}}, 0); err != unix.EINTR {
+			return n > 0
+		}
+	}
+}

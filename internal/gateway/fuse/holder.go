@@ -1,0 +1,192 @@
+package fuse
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/fs"
+)
+
+// A connection of FUSE ends with its last descriptor. So a server that stops leaves each paused
+// mount to a small process, the holder, which gives it to the next server and exits. It also
+// exits when the mount is unmounted or has waited too long, and programs then get errors.
+
+// The descriptors that a holder is started with. It sends all but the first two.
+const (
+	holderListener = 3 + iota
+	holderMarker
+	holderDevice
+	holderLocks
+	holderState // a heldState in JSON
+)
+
+const (
+	// holderWait bounds a step of the exchange with a holder.
+	holderWait = 30 * time.Second
+	// maxHeldState bounds what is read of it.
+	maxHeldState = 64 << 20
+)
+
+// heldState is a Paused without its descriptors.
+type heldState struct {
+	Dir    string    `json:"dir"`
+	Minor  int       `json:"minor"`
+	Until  time.Time `json:"until"`
+	Ticket *ticket   `json:"ticket"`
+}
+
+// Hold leaves the mount to a new process that calls RunHolder, and that TakeHeld finds at a
+// socket's path. After an error, Cut it.
+func (p *Paused) Hold(holder *exec.Cmd, socket string) error {
+	files, err := p.holderFiles(socket)
+	for _, f := range files {
+		defer f.Close()
+	}
+	if err == nil {
+		holder.ExtraFiles, holder.Dir = files, "/"
+		holder.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+		err = holder.Start()
+	}
+	if err != nil {
+		_ = os.Remove(socket) // if it was made
+		return fmt.Errorf("start a holder for the mount on %s: %w", p.dir, err)
+	}
+	p.close()
+	return nil
+}
+
+func (p *Paused) holderFiles(socket string) (files []*os.File, err error) {
+	_ = os.Remove(socket) // of a holder that was killed
+	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: socket, Net: "unix"})
+	if err != nil {
+		return nil, err
+	}
+	l.SetUnlinkOnClose(false)
+	defer l.Close()
+	listener, err := l.File()
+	if err != nil {
+		return nil, err
+	}
+	files = append(files, listener)
+	for _, fd := range []int{p.marker, p.dev, p.locks} {
+		dup, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
+		if err != nil {
+			return files, err
+		}
+		files = append(files, os.NewFile(uintptr(dup), "mount"))
+	}
+	fd, err := unix.MemfdCreate("mount", unix.MFD_CLOEXEC)
+	if err != nil {
+		return files, err
+	}
+	state := os.NewFile(uintptr(fd), "mount")
+	return append(files, state), json.NewEncoder(state).Encode(heldState{p.dir, p.minor, p.until, p.ticket})
+}
+
+func readHeldState(state *os.File) (s heldState, err error) {
+	if err := json.NewDecoder(io.NewSectionReader(state, 0, maxHeldState)).Decode(&s); err != nil || s.Ticket == nil {
+		return s, fmt.Errorf("no state of a paused mount (%v): %w", err, atoll.ErrInvalid)
+	}
+	return s, s.Ticket.check()
+}
+
+// RunHolder is the process that Hold starts. It returns when the mount was taken, unmounted or has
+// waited too long, or when ctx ends. The process must exit then.
+func RunHolder(ctx context.Context) error {
+	if target, _ := os.Readlink(fmt.Sprint("/proc/self/fd/", holderDevice)); target != "/dev/fuse" {
+		return fmt.Errorf("only a server that stops can start a holder of a mount: %w", atoll.ErrInvalid)
+	}
+	state := os.NewFile(holderState, "state")
+	defer state.Close()
+	s, err := readHeldState(state)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(time.Until(s.Until), fs.MaxPause))
+	defer cancel()
+	defer unix.Close(holderDevice) // before the locks: their files may be the last users of the mount
+	for ctx.Err() == nil {
+		polled := []unix.PollFd{{Fd: holderListener, Events: unix.POLLIN}, {Fd: holderDevice}}
+		if _, err := unix.Poll(polled, 100); err != nil && err != unix.EINTR {
+			return err
+		}
+		if polled[1].Revents != 0 || polled[0].Revents != 0 && handOver() {
+			break
+		}
+	}
+	return nil
+}
+
+// handOver sends the mount to who has connected, if that is the same user.
+func handOver() bool {
+	conn, _, err := unix.Accept(holderListener)
+	if err != nil {
+		return false
+	}
+	if peer, err := unix.GetsockoptUcred(conn, unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil && int(peer.Uid) == os.Geteuid() &&
+		unix.Sendmsg(conn, []byte{1}, unix.UnixRights(holderDevice, holderLocks, holderState), nil, unix.MSG_NOSIGNAL) == nil {
+		_ = unix.Close(holderMarker) // the server binds its own
+		return true                  // conn ends with the process, which the server waits for
+	}
+	_ = unix.Close(conn)
+	return false
+}
+
+// TakeHeld takes the mount on a directory from the holder at a socket's path, and removes the
+// socket. It returns ErrNotExist if there is no holder.
+func TakeHeld(socket, dir string) (*Paused, error) {
+	conn, err := net.DialTimeout("unix", socket, holderWait)
+	_ = os.Remove(socket) // if there is one
+	if err != nil {
+		return nil, fmt.Errorf("no holder of the mount on %s: %v: %w", dir, err, atoll.ErrNotExist)
+	}
+	defer conn.Close()
+	control := make([]byte, unix.CmsgSpace(3*4))
+	n := 0
+	if err = conn.SetDeadline(time.Now().Add(holderWait)); err == nil {
+		_, n, _, _, err = conn.(*net.UnixConn).ReadMsgUnix(make([]byte, 1), control)
+	}
+	fds := receivedFiles(control[:max(n, 0)])
+	if err != nil || len(fds) != 3 {
+		closeAll(fds)
+		return nil, fmt.Errorf("the holder of the mount on %s has sent %d descriptors (%v): %w", dir, len(fds), err, atoll.ErrUnavailable)
+	}
+	_, _ = io.Copy(io.Discard, conn) // until it has exited: else it would keep the mount alive if we crashed
+	state := os.NewFile(uintptr(fds[2]), "state")
+	s, err := readHeldState(state)
+	if err == nil && s.Dir != dir {
+		err = fmt.Errorf("it has the one on %s: %w", s.Dir, atoll.ErrInvalid)
+	}
+	if err = errors.Join(err, state.Close()); err != nil {
+		closeAll(fds[:2])
+		return nil, fmt.Errorf("take the mount on %s from its holder: %w", dir, err)
+	}
+	return &Paused{dir: dir, minor: s.Minor, dev: fds[0], locks: fds[1], ticket: s.Ticket, until: s.Until, held: true, marker: markPaused(s.Minor)}, nil
+}
+
+// receivedFiles returns the descriptors in the control data of a message.
+func receivedFiles(control []byte) (fds []int) {
+	messages, _ := unix.ParseSocketControlMessage(control) // the kernel has written it
+	for _, m := range messages {
+		more, _ := unix.ParseUnixRights(&m)
+		fds = append(fds, more...)
+	}
+	return fds
+}
+
+func closeAll(fds []int) {
+	for _, fd := range fds {
+		_ = unix.Close(fd) // nothing was written
+	}
+}

@@ -1,0 +1,227 @@
+package fuse
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/fs"
+)
+
+// A pause ends the serving of a mount between two requests. Every request that was read has been
+// answered, except those that wait for a lock and so have changed nothing; the ticket has these.
+// All others wait in the kernel. So nothing is applied twice, and the kernel need not resend.
+
+// pauseWait is how long a pause may take. After that the mount is cut.
+const pauseWait = 10 * time.Second
+
+// ErrNotResumable says that a paused mount must be cut and made again.
+var ErrNotResumable = fmt.Errorf("the mount cannot be resumed: %w", atoll.ErrConflict)
+
+// ticketFormat changes when a mount of one release cannot go on under the next: with the meaning
+// of node ids, for example, or with what mountOptions tells the kernel.
+const ticketFormat = 1
+
+// ticket is what the next responder needs besides the session in the file system.
+type ticket struct {
+	Format   int         `json:"format"`
+	Session  uint64      `json:"session"`
+	Root     uint64      `json:"root"`
+	Lease    bool        `json:"lease,omitempty"`
+	Init     []byte      `json:"init"`
+	Locked   []uint64    `json:"locked,omitempty"`  // nodes whose closing gives locks back
+	Waiters  [][]byte    `json:"waiters,omitempty"` // postponed requests
+	Versions []savedSlot `json:"versions,omitempty"`
+}
+
+// check refuses what no responder has written.
+func (t *ticket) check() error {
+	for _, p := range t.Waiters {
+		if len(p) < requestHeader || !mayPostpone(opcode(p)) || len(p) < int(guestRequestSize(opcode(p))) {
+			return fmt.Errorf("ticket with a request that cannot wait: %w", atoll.ErrInvalid)
+		}
+	}
+	if len(t.Init) < requestHeader {
+		return fmt.Errorf("ticket without INIT: %w", atoll.ErrInvalid)
+	}
+	return nil
+}
+
+// firstFileNumber is above the numbers of all files that were opened before a pause.
+func firstFileNumber() uint64 { return uint64(time.Now().UnixNano()) }
+
+// Paused is a mount that nobody serves. Programs that use it wait. Its methods must not be called
+// concurrently. A successful Resume, Relay or Hold uses it up, and so does Cut.
+type Paused struct {
+	dir    string
+	minor  int
+	dev    int
+	locks  int // see mirror.stash
+	ticket *ticket
+	until  time.Time
+	fence  *fence
+	held   bool
+	marker int // see markPaused
+}
+
+// Pause stops serving the mount and returns it, once, for another server or a later time. It may
+// have paused by itself: see Lost. After an error, Cut it.
+func (m *Mount) Pause() (*Paused, error) {
+	m.pause()
+	if p := m.takePaused(); p != nil {
+		p.dir, p.marker = m.dir, markPaused(p.minor)
+		return p, nil
+	}
+	return nil, fmt.Errorf("pause the mount on %s: %w", m.dir, ErrNotResumable)
+}
+
+func (m *Mount) pause() {
+	m.pauseOnce.Do(func() {
+		close(m.pausing)
+		select {
+		case <-m.released:
+			return
+		case <-m.lost:
+			return
+		case <-time.After(pauseWait):
+		}
+		m.resumable.Store(false)
+		m.log.Warn("mount not paused in time; its open files will return errors", "dur", pauseWait, "err", m.cut())
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.giveUp != nil {
+			m.giveUp()
+		}
+	})
+}
+
+func (m *Mount) takePaused() *Paused {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p := m.paused
+	m.paused = nil
+	return p
+}
+
+// dropPaused ends a pause that nobody has asked about.
+func (m *Mount) dropPaused() {
+	if p := m.takePaused(); p != nil {
+		p.Cut()
+	}
+}
+
+// Resumable reports whether the mount is still on its directory, and has not waited too long.
+func (p *Paused) Resumable() bool {
+	at := find(p.dir)
+	return at != nil && at.minor == p.minor && time.Now().Before(p.until) && !disconnected(p.dev)
+}
+
+// Inherited reports whether another process has paused the mount.
+func (p *Paused) Inherited() bool { return p.held }
+
+// Deadline returns when programs have waited long enough.
+func (p *Paused) Deadline() time.Time { return p.until }
+
+// Cut ends the mount but leaves it in the tree, as Mount.Cut does.
+func (p *Paused) Cut() {
+	_ = cutDevice(p.dev, p.minor) // for root; closing does it too, once no child that is being started has the device
+	p.close()
+}
+
+func (p *Paused) close() {
+	closeAll([]int{p.dev, p.locks, p.marker})
+}
+
+// pausedAddress is an abstract socket address that is bound while the mount of a number is paused.
+func pausedAddress(minor int) *unix.SockaddrUnix {
+	return &unix.SockaddrUnix{Name: fmt.Sprint("@atoll/paused-mount/", minor)}
+}
+
+// markPaused returns a socket that IsPaused finds for as long as it is open, or -1.
+func markPaused(minor int) int {
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return -1
+	}
+	_ = unix.Bind(fd, pausedAddress(minor)) // without it the mount passes for a slow one
+	return fd
+}
+
+// IsPaused reports whether the mount on a directory is paused. It asks the mount nothing.
+func IsPaused(dir string) bool {
+	at := find(dir)
+	if at == nil {
+		return false
+	}
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(fd)
+	return unix.Connect(fd, pausedAddress(at.minor)) == nil
+}
+
+// mount returns the Mount that takes over, with the locks of others that its kernel keeps.
+func (p *Paused) mount(o Options) *Mount {
+	m := newMount(p.dir, newDevice(p.dev, maxMessage), o)
+	m.minor, m.fence = p.minor, p.fence
+	m.resumable.Store(true)
+	if p.ticket.Lease {
+		m.mirror = newMirror(p.dir)
+	}
+	return m
+}
+
+// adoptLocks is the last step of resuming that can fail.
+func (p *Paused) adoptLocks(m *Mount) error {
+	if m.mirror != nil {
+		if err := m.mirror.unstash(p.locks); err != nil {
+			return fmt.Errorf("take over locks: %v: %w", err, ErrNotResumable)
+		}
+	}
+	closeAll([]int{p.locks, p.marker})
+	return nil
+}
+
+// Resume serves the mount again, from a file system that is open here. After an error other than
+// ErrNotResumable it may be tried again.
+func (p *Paused) Resume(f *fs.FS, o Options) (*Mount, error) {
+	o.defaults(p.dir)
+	o.fence = p.fence
+	m := p.mount(o)
+	s, err := newResponder(f, o, m.link(), p.ticket)
+	if err == nil {
+		if _, err = s.negotiate(p.ticket.Init); err == nil {
+			err = p.adoptLocks(m)
+		}
+		if err != nil {
+			s.end()
+		}
+	}
+	if err != nil {
+		close(m.released) // for a Close that has just asked it to pause
+		return nil, fmt.Errorf("resume the mount on %s: %w", p.dir, err)
+	}
+	m.serve(s, p.ticket.Waiters)
+	return m, nil
+}
+
+// Relay is Resume for a file system that Serve serves at the other end of a connection, which it
+// takes over.
+func (p *Paused) Relay(conn net.Conn, o Options) (*Mount, error) {
+	o.defaults(p.dir)
+	m := p.mount(o)
+	err := presentTicket(conn, p.ticket)
+	if err == nil {
+		err = p.adoptLocks(m)
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("resume the mount on %s: %w", p.dir, err), conn.Close())
+	}
+	m.relay(conn, p.ticket)
+	return m, nil
+}

@@ -1,0 +1,287 @@
+package fuse
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"syscall"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/medium/fs"
+)
+
+const (
+	opStatFS      = 17
+	opGetLock     = 31
+	opReadDirPlus = 44
+	replyHeader   = 16
+	// replyRoom holds any answer but for the data that a request asks for by size.
+	replyRoom = 8192
+)
+
+func opcode(p []byte) uint32    { return binary.NativeEndian.Uint32(p[4:]) }
+func requestID(p []byte) uint64 { return binary.NativeEndian.Uint64(p[8:]) }
+func isForget(op uint32) bool   { return op == opForget || op == opForgetMany }
+
+// mayPostpone reports whether a request of a kind may wait for something and has changed nothing until then.
+func mayPostpone(op uint32) bool {
+	return op == opGetLock || op == opSetLock || op == opWaitLock || op == opStatFS
+}
+
+// replyError returns the error number of an answer.
+func replyError(p []byte) unix.Errno {
+	return unix.Errno(-int32(binary.NativeEndian.Uint32(p[4:])))
+}
+
+// link is how a responder reaches its kernel: through the device, or through a relay.
+type link struct {
+	reply  func(head, data []byte)
+	notify func(message []byte) unix.Errno
+	lock   func(ino uint64, who fs.LockHolder, l fs.Lock) error // of the mirror
+	pause  func()                                               // returns when the mount is paused or has ended
+	fail   func()                                               // ends the mount, so that it is made again
+}
+
+// responder answers one kernel's requests from one open file system.
+type responder struct {
+	raw     *raw
+	link    link
+	library *gofuse.ProtocolServer
+	log     *slog.Logger
+	init    []byte // the kernel's INIT
+
+	cancel    context.CancelFunc // of raw.life
+	stopWaits context.CancelFunc // of raw.waits
+	stopTell  func()             // returns when no notice is on its way any more
+	wg        sync.WaitGroup
+	parked    bool
+
+	mu      sync.Mutex
+	waiters [][]byte // postponed requests, which the next responder answers
+}
+
+// newResponder makes a mount a client of a file system: a new one, with the lease if that can be
+// had, or the one of a ticket. Call start or end next.
+func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
+	s := &responder{link: l, log: o.Log, stopTell: func() {}}
+	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), server: &notifier{send: l.notify}, f: f, root: o.Root, notices: newNotices(o.Log)}
+	r.life, s.cancel = context.WithCancel(context.Background())
+	r.waits, s.stopWaits = context.WithCancel(r.life)
+	r.files.Store(firstFileNumber())
+	r.renew(r.life, o.Timeout)
+	if o.Versions != nil {
+		r.past = newPast(*o.Versions)
+	}
+	if o.Guest != nil {
+		r.maxLocks = maxGuestLocks
+	}
+	attached := make(chan struct{})
+	defer close(attached)
+	client := fs.ClientOptions{
+		Hold: true, KeepAtime: o.Flags&syscall.MS_NOATIME != 0, Lock: l.lock, Demoted: r.demoted, MaxLocks: r.maxLocks,
+		Notify:  func(ch fs.Change) { <-attached; r.notify(ch) },
+		Session: &fs.SessionOptions{Owner: o.Owner, Place: o.Place, Pause: l.pause},
+	}
+	if t == nil {
+		r.c = f.Attach(client)
+		r.asks = o.far || !r.c.Lease(r.recall)
+	} else if err := r.resume(t, client); err != nil {
+		s.cancel()
+		return nil, err
+	}
+	if !r.asks {
+		r.valid = validity
+	}
+	var answers gofuse.RawFileSystem = fenced{r, o.fence}
+	if o.Guest != nil { // its relay has the fence
+		answers = &guestFS{raw: r, owner: gofuse.Owner{Uid: o.Guest.UID, Gid: o.Guest.GID}}
+	}
+	s.raw, s.library = r, gofuse.NewProtocolServer(answers, mountOptions(o, r.asks))
+	s.wg.Go(func() { r.tend(o.Timeout) })
+	return s, nil
+}
+
+// resume continues the session of a ticket.
+func (r *raw) resume(t *ticket, client fs.ClientOptions) error {
+	if t.Format != ticketFormat || t.Root != r.root {
+		return fmt.Errorf("it was paused by another release, or its directory was replaced: %w", ErrNotResumable)
+	}
+	n := r.notices
+	n.asked.Add(1) // the backlog, which recall waits for
+	c, missed, err := r.f.Resume(t.Session, client, r.recall)
+	if err == fs.ErrNoSession {
+		return fmt.Errorf("%v: %w", err, ErrNotResumable)
+	} else if err != nil {
+		return err
+	}
+	r.c, r.asks, n.backlog, n.resumed = c, !t.Lease, missed, true
+	if t.Lease && !c.HasLease() { // of a version, which any number can have
+		c.Lease(r.recall)
+	}
+	if r.past != nil {
+		r.past.restore(t.Versions)
+	}
+	return nil
+}
+
+// negotiate gives the library the kernel's INIT, and returns the answer.
+func (s *responder) negotiate(init []byte) ([]byte, error) {
+	out := make([]byte, replyRoom)
+	if len(init) < requestHeader+16 || opcode(init) != opInit {
+		return nil, fmt.Errorf("the first FUSE request is not INIT: %w", atoll.ErrInvalid)
+	}
+	n, _ := s.library.HandleRequest([][]byte{init}, [][]byte{out})
+	if n < replyHeader || replyError(out) != 0 {
+		return nil, fmt.Errorf("the kernel's version of FUSE is too old: %w", atoll.ErrUnsupported)
+	}
+	s.init = slices.Clone(init)
+	s.raw.server.capabilities = binary.NativeEndian.Uint32(init[requestHeader+12:])
+	return out[:n], nil
+}
+
+// start begins to tell the kernel of others' changes.
+func (s *responder) start() {
+	r := s.raw
+	telling, stop := context.WithCancel(r.life)
+	stopped := make(chan struct{})
+	s.stopTell = func() {
+		stop()
+		<-stopped
+	}
+	s.wg.Go(func() {
+		defer close(stopped)
+		if err := r.catchUp(telling); err != nil {
+			s.log.Warn("locks of other mounts not restored; mounting again", "err", err)
+			s.link.fail()
+		}
+		r.tell(telling)
+	})
+}
+
+// handle answers a request.
+func (s *responder) handle(p []byte) {
+	op, size := opcode(p), 0
+	like := op
+	if op == opReadDirPlus {
+		like = opReadDir
+	}
+	if len(p) >= int(guestRequestSize(like)) {
+		size = int(replySize(like, p))
+	}
+	switch {
+	case size > maxTransfer || op == opInit:
+		s.link.reply(replyTo(requestID(p), unix.EINVAL, nil), nil)
+	case op == opInterrupt && s.raw.waits.Err() != nil: // the kernel repeats it to the next responder
+		s.link.reply(replyTo(requestID(p), unix.EAGAIN, nil), nil)
+	case op == opRead: // into a buffer of its own, which disks fill faster
+		buf := host.Alloc(size)
+		s.answer(p, make([]byte, replyHeader), buf.Bytes())
+		buf.Release()
+	default:
+		buf := host.Alloc(replyRoom + size)
+		if size > 0 {
+			clear(buf.Bytes())
+		}
+		s.answer(p, buf.Bytes(), nil)
+		buf.Release()
+	}
+}
+
+// answer has the library put its answer into head and what follows in data, and sends it.
+func (s *responder) answer(p, head, data []byte) {
+	n, st := s.library.HandleRequest([][]byte{p}, [][]byte{head, data})
+	switch {
+	case !st.Ok():
+		s.link.reply(replyTo(requestID(p), unix.Errno(st), nil), nil)
+	case n == 0: // none is expected
+	case replyError(head) == unix.Errno(postponed) && mayPostpone(opcode(p)):
+		s.mu.Lock()
+		s.waiters = append(s.waiters, slices.Clone(p))
+		s.mu.Unlock()
+	default:
+		s.link.reply(head[:min(n, len(head))], data[:max(n-len(head), 0)])
+	}
+}
+
+// suspend is the first step of a pause. Requests must still be answered meanwhile: a notice waits
+// for those that hold a page or a directory.
+func (s *responder) suspend() {
+	s.stopWaits()
+	s.raw.c.Suspend()
+	s.stopTell()
+}
+
+// park is the last step of a pause, when no request runs or comes any more.
+func (s *responder) park() (*ticket, error) {
+	r := s.raw
+	if err := r.life.Err(); err != nil {
+		return nil, fmt.Errorf("requests or notices did not finish: %w", atoll.ErrTimeout)
+	}
+	if r.past != nil && r.past.hasLocks() {
+		return nil, fmt.Errorf("locks in a version cannot be kept: %w", atoll.ErrBusy)
+	}
+	locked := r.c.Locked()
+	id, err := r.c.Park(r.notices.untold())
+	if err != nil {
+		return nil, err
+	}
+	s.parked = true
+	t := &ticket{Format: ticketFormat, Session: id, Root: r.root, Lease: !r.asks, Init: s.init, Locked: locked, Waiters: s.waiters}
+	if r.past != nil {
+		t.Versions = r.past.save()
+	}
+	return t, nil
+}
+
+// end gives back all but a parked session. No request runs or comes any more.
+func (s *responder) end() {
+	s.cancel()
+	s.wg.Wait()
+	if !s.parked {
+		s.raw.c.Close()
+	}
+	if s.raw.past != nil {
+		s.raw.past.tidy(true)
+	}
+}
+
+// notifier tells a kernel what to drop from its caches.
+type notifier struct {
+	send         func(message []byte) unix.Errno
+	capabilities uint32 // the first 32 that the kernel has offered
+}
+
+// Codes of notices, in the place of an answer's error.
+const (
+	noticeInode = 2
+	noticeEntry = 3
+)
+
+func (n *notifier) notice(code uint32, body []byte) gofuse.Status {
+	p := replyTo(0, 0, body)
+	binary.NativeEndian.PutUint32(p[4:], code)
+	return gofuse.Status(n.send(p))
+}
+
+// InodeNotify drops the attributes of a node, and unless off is negative its data from there on.
+func (n *notifier) InodeNotify(node uint64, off, length int64) gofuse.Status {
+	body := binary.NativeEndian.AppendUint64(make([]byte, 0, 24), node)
+	body = binary.NativeEndian.AppendUint64(body, uint64(off))
+	return n.notice(noticeInode, binary.NativeEndian.AppendUint64(body, uint64(length)))
+}
+
+// EntryNotify drops a name.
+func (n *notifier) EntryNotify(parent uint64, name string) gofuse.Status {
+	body := make([]byte, 16+len(name)+1) // directory, length, flags, name, NUL
+	binary.NativeEndian.PutUint64(body, parent)
+	binary.NativeEndian.PutUint32(body[8:], uint32(len(name)))
+	copy(body[16:], name)
+	return n.notice(noticeEntry, body)
+}

@@ -1,0 +1,313 @@
+package fuse
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/medium/fs"
+)
+
+// remote is the server's end of a relay's connection.
+type remote struct {
+	f        *fs.FS
+	o        Options
+	conn     net.Conn
+	guard    *screen // nil unless it is a guest
+	sending  sync.Mutex
+	requests sync.WaitGroup
+	helpers  sync.WaitGroup
+
+	beginning sync.Mutex  // held by begin
+	responder *responder  // nil before the first message
+	ready     atomic.Bool // responder is set, and the relay can pause
+	lease     atomic.Bool
+	last      bool // the relay has sent its last request; for deliver only
+
+	pause   func()        // closes pausing
+	pausing chan struct{} // closed when the mount is to pause
+	stopped chan struct{} // closed with last
+	ended   chan struct{} // closed when nothing is read any more
+	over    chan struct{} // closed when Serve returns
+
+	mu       sync.Mutex
+	calls    map[uint64]chan unix.Errno
+	lastCall uint64
+}
+
+// Serve answers the requests that come over a connection, until that ends, ctx does, the mount at
+// its other end does, or that has paused. It closes the connection.
+func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
+	o.far = true
+	o.defaults(o.Name)
+	c := &remote{
+		f: f, o: o, conn: conn, calls: map[uint64]chan unix.Errno{},
+		pausing: make(chan struct{}), stopped: make(chan struct{}), ended: make(chan struct{}), over: make(chan struct{}),
+	}
+	c.pause = sync.OnceFunc(func() { close(c.pausing) })
+	limit := maxMessage
+	if o.Guest != nil {
+		c.guard, limit = newScreen(), farMessage
+	}
+	hangUp := sync.OnceFunc(func() {
+		_ = conn.Close()
+		if c.guard != nil {
+			close(c.guard.ended)
+		}
+	})
+	defer close(c.over)
+	defer context.AfterFunc(ctx, hangUp)()
+	c.helpers.Go(func() { c.awaitPause(hangUp) })
+	err := pass(conn, limit, c.deliver)
+	hangUp()
+	close(c.ended)
+	if c.responder != nil {
+		c.responder.cancel() // or a request that waits for a lock would keep the mount
+	}
+	c.requests.Wait()
+	c.helpers.Wait()
+	if c.responder != nil {
+		c.responder.end()
+	}
+	if errors.Is(err, atoll.ErrInvalid) {
+		return err
+	}
+	return nil
+}
+
+// deliver takes a message of the relay.
+func (c *remote) deliver(p []byte) error {
+	switch {
+	case opcode(p) == opControl:
+		return c.control(p)
+	case c.last:
+		return fmt.Errorf("FUSE request after the last one: %w", atoll.ErrInvalid)
+	case c.responder == nil:
+		return c.begin(p, nil)
+	}
+	return c.dispatch(p)
+}
+
+// dispatch has a request answered in a goroutine of its own, if the guard admits it.
+func (c *remote) dispatch(p []byte) error {
+	if c.guard != nil {
+		errno, err := c.guard.admit(p)
+		if err != nil {
+			return err
+		}
+		if errno != 0 {
+			return c.send(replyTo(requestID(p), errno, nil), nil)
+		}
+	} else if len(p) < requestHeader {
+		return fmt.Errorf("FUSE request of %d bytes: %w", len(p), atoll.ErrInvalid)
+	}
+	if isForget(opcode(p)) && !c.lease.Load() { // with the lease it could wait for a result that is behind it
+		c.responder.handle(p)
+		return nil
+	}
+	buf := host.Alloc(len(p))
+	copy(buf.Bytes(), p)
+	c.requests.Go(func() {
+		c.responder.handle(buf.Bytes())
+		buf.Release()
+	})
+	return nil
+}
+
+// begin starts a new mount with its INIT, or resumes that of a ticket.
+func (c *remote) begin(init []byte, t *ticket) error {
+	c.beginning.Lock()
+	defer c.beginning.Unlock()
+	if c.guard != nil {
+		if _, err := c.guard.admit(init); err != nil {
+			return err
+		}
+		c.guard.answered(init)
+	}
+	c.lease.Store(t != nil && t.Lease)
+	c.sending.Lock() // the relay expects the answer before any call
+	s, err := newResponder(c.f, c.o, c.link(), t)
+	var answer []byte
+	if err == nil {
+		c.responder = s
+		answer, err = s.negotiate(init)
+	}
+	switch {
+	case errors.Is(err, ErrNotResumable):
+		_ = send(c.conn, controlMessage{Kind: kindRefused, Reason: err.Error()}.reply()) // the connection ends anyway
+	case err == nil && t != nil:
+		err = send(c.conn, controlMessage{Kind: kindResumed}.reply())
+	case err == nil:
+		err = send(c.conn, answer)
+	}
+	c.sending.Unlock()
+	if err != nil {
+		return err
+	}
+	s.start()
+	if t == nil {
+		return nil
+	}
+	for _, p := range t.Waiters {
+		if err := c.dispatch(p); err != nil {
+			return err
+		}
+	}
+	c.ready.Store(true)
+	return nil
+}
+
+func (c *remote) control(p []byte) error {
+	m, err := parseControl(p, requestHeader)
+	switch {
+	case err != nil:
+		return err
+	case m.Kind == kindResume && c.responder == nil && (c.guard == nil || !m.Ticket.Lease):
+		return c.begin(m.Ticket.Init, m.Ticket)
+	case m.Kind == kindResume || c.responder == nil:
+		return fmt.Errorf("control message %q of a mount is not allowed here: %w", m.Kind, atoll.ErrInvalid)
+	case m.Kind == kindHello:
+		c.ready.Store(true)
+	case m.Kind == kindPause:
+		c.pause()
+	case m.Kind == kindStopped && !c.last:
+		c.last = true
+		close(c.stopped)
+	case m.Kind == kindResult:
+		c.mu.Lock()
+		if result := c.calls[m.Call]; result != nil {
+			result <- m.Errno
+			delete(c.calls, m.Call)
+		}
+		c.mu.Unlock()
+	case m.Kind == kindRelock && c.lease.Load():
+		c.helpers.Go(func() {
+			if c.responder.raw.c.Relock() != nil {
+				_ = c.conn.Close()
+			}
+		})
+	}
+	return nil
+}
+
+func (c *remote) link() link {
+	return link{
+		reply: func(head, data []byte) {
+			if c.guard != nil {
+				c.guard.answered(head)
+			}
+			_ = c.send(head, data) // which has ended the connection then
+		},
+		notify: func(message []byte) unix.Errno {
+			if c.lease.Load() {
+				return c.call(controlMessage{Kind: kindNotify, Notice: message})
+			}
+			_ = c.send(message, nil) // as above
+			return 0
+		},
+		lock: c.lock,
+		pause: func() {
+			c.pause()
+			<-c.over
+		},
+		fail: func() { _ = c.conn.Close() },
+	}
+}
+
+// send writes a message of one or two parts, or ends the connection.
+func (c *remote) send(head, data []byte) error {
+	if len(data) > 0 { // one write is one packet, and one record of TLS less
+		buf := host.Alloc(len(head) + len(data))
+		defer buf.Release()
+		copy(buf.Bytes()[copy(buf.Bytes(), head):], data)
+		head = buf.Bytes()
+	}
+	c.sending.Lock()
+	defer c.sending.Unlock()
+	err := send(c.conn, head)
+	if err != nil {
+		_ = c.conn.Close()
+	}
+	return err
+}
+
+// call has the relay do something and returns the outcome. A relay that does not answer loses its
+// connection, and with it the lease.
+func (c *remote) call(m controlMessage) unix.Errno {
+	result := make(chan unix.Errno, 1)
+	c.mu.Lock()
+	c.lastCall++
+	m.Call, c.calls[c.lastCall] = c.lastCall, result
+	c.mu.Unlock()
+	if c.send(m.reply(), nil) != nil {
+		return unix.ENOTCONN
+	}
+	select {
+	case errno := <-result:
+		return errno
+	case <-c.ended:
+	case <-time.After(farStall):
+		_ = c.conn.Close()
+	}
+	return unix.ENOTCONN
+}
+
+// lock is mirror.lock at the relay.
+func (c *remote) lock(ino uint64, who fs.LockHolder, l fs.Lock) error {
+	if !c.lease.Load() {
+		return nil
+	}
+	call := &mirrorCall{Ino: ino, Client: who.Client.ID(), Owner: who.Owner, Flock: who.Flock, Kind: l.Kind, From: l.From, To: l.To}
+	switch errno := c.call(controlMessage{Kind: kindLock, Lock: call}); {
+	case errno == 0, errno == unix.ENOTCONN && l.Kind == fs.Unlock:
+		return nil
+	case errno == unix.EAGAIN, errno == unix.ENOTCONN: // until its client is closed, in a moment
+		return fs.ErrLocked
+	default:
+		return errno
+	}
+}
+
+// awaitPause pauses the mount when somebody asks for that, and then ends the connection.
+func (c *remote) awaitPause(hangUp func()) {
+	select {
+	case <-c.pausing:
+	case <-c.o.Leaving:
+	case <-c.ended:
+		return
+	}
+	defer hangUp()
+	defer time.AfterFunc(pauseWait, hangUp).Stop()
+	c.beginning.Lock()
+	ready := c.ready.Load()
+	c.beginning.Unlock()
+	if !ready {
+		return
+	}
+	c.responder.suspend()
+	if c.send(controlMessage{Kind: kindStop}.reply(), nil) != nil {
+		return
+	}
+	select {
+	case <-c.stopped:
+	case <-c.ended:
+		c.o.Log.Warn("remote mount not paused; its open files will return errors")
+		return
+	}
+	c.requests.Wait()
+	t, err := c.responder.park()
+	if err == nil {
+		err = c.send(controlMessage{Kind: kindParked, Ticket: t}.reply(), nil)
+	}
+	if err != nil {
+		c.o.Log.Warn("remote mount not paused; its open files will return errors", "err", err)
+	}
+}

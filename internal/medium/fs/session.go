@@ -1,0 +1,358 @@
+package fs
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// A session is what the file system knows of a mount: the inodes that its kernel holds, its
+// locks, and whether it has the lease. A mount can leave its session behind and resume it later,
+// also after the file system was closed and opened by another server. The steps are Suspend,
+// Park, Resume and CaughtUp.
+
+const (
+	// MaxPause is how long a mount waits to resume its session. The file system keeps the
+	// session twice as long, because the clocks of servers may differ.
+	MaxPause = 2 * time.Minute
+	// lockGrace is how long a parked session may keep others from a lock or the lease.
+	lockGrace = 30 * time.Second
+	// maxMissed bounds the changes, and the unlocks, that wait for one session.
+	maxMissed = 1 << 16
+	// maxParked bounds the parked sessions.
+	maxParked = 256
+)
+
+// ErrNoSession is returned for a session that has expired, was given up for others' sake, or
+// belongs to a state of the file system that a crash or a restore has replaced.
+var ErrNoSession = fmt.Errorf("the file system no longer has the mount's session: %w", atoll.ErrConflict)
+
+// errSuspended is for a lock that only a suspended kernel could grant.
+var errSuspended = fmt.Errorf("the mount with the lease is paused: %w", atoll.ErrBusy)
+
+// SessionOptions let a client park.
+type SessionOptions struct {
+	// Owner must be the same when the session is resumed.
+	Owner string
+	// Place, unless empty, names the mount point. A new mount there takes the lease from a
+	// parked one at once.
+	Place string
+	// Pause is called when the file system is about to close. It parks the client if it can, and
+	// returns within a few seconds.
+	Pause func()
+}
+
+// missedUnlock is a call of ClientOptions.Lock that waits for a session.
+type missedUnlock struct {
+	ino, client uint64
+	Lock
+}
+
+// session stands between other clients and the callbacks of a client that can park.
+type session struct {
+	owner  string
+	recall atomic.Pointer[func()] // nil while suspended
+
+	mu     sync.RWMutex // held for reading while notify runs
+	notify func(Change) // nil while suspended
+
+	missedMu sync.Mutex
+	missed   map[Change]struct{}
+	overflow atomic.Bool // something is missing from missed or unlocks
+
+	// Guarded by lockTable.mu.
+	place   string
+	pause   func()
+	lock    func(uint64, LockHolder, Lock) error // nil until caught up
+	next    func(uint64, LockHolder, Lock) error // what CaughtUp makes of lock
+	unlocks []missedUnlock
+	parked  time.Time // zero unless it is
+	wanted  bool      // it has kept somebody from a lock
+}
+
+// ID tells the client from all others, also after it has resumed.
+func (c *Client) ID() uint64 { return c.id }
+
+// interpose puts a session between a new client and the others.
+func (c *Client) interpose(o SessionOptions) {
+	c.session = &session{owner: o.Owner, place: o.Place, pause: o.Pause, notify: c.o.Notify, lock: c.o.Lock, missed: map[Change]struct{}{}}
+	c.o.Notify, c.o.Lock = c.notifyOrKeep, c.lockOrKeep
+	c.recall = func() {
+		if recall := c.session.recall.Load(); recall != nil {
+			(*recall)()
+		}
+	}
+}
+
+// HasLease reports whether the client has the lease.
+func (c *Client) HasLease() bool { return c.f.clients.lessee.Load() == c }
+
+func (c *Client) notifyOrKeep(ch Change) {
+	s := c.session
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	switch {
+	case s.notify != nil:
+		s.notify(ch)
+	case c.HasLease():
+		s.keep(ch)
+	default:
+		if hint, ok := c.Hint(ch); ok {
+			s.keep(hint)
+		}
+	}
+}
+
+// Hint returns what a client without the lease must hear of a change: names whose files it is to
+// let go of, and changes that the time of a file hides.
+func (c *Client) Hint(ch Change) (Change, bool) {
+	switch {
+	case ch.Gone != 0 && c.Holding(ch.Gone):
+		return Change{Parent: ch.Parent, Name: ch.Name}, true
+	case ch.Dated && c.Holding(ch.Ino):
+		return Change{Ino: ch.Ino, Data: true}, true
+	}
+	return Change{}, false
+}
+
+// keep notes a change for later. All writes to a file become one.
+func (s *session) keep(ch Change) {
+	ch.Off, ch.Len, ch.Gone, ch.Dated = 0, 0, 0, false
+	s.missedMu.Lock()
+	defer s.missedMu.Unlock()
+	if _, known := s.missed[ch]; !known && len(s.missed) >= maxMissed {
+		s.overflow.Store(true)
+		return
+	}
+	s.missed[ch] = struct{}{}
+}
+
+// lockOrKeep is called with lockTable.mu held. While the kernel with the lease is suspended only
+// unlocks get here; other kernels keep no locks.
+func (c *Client) lockOrKeep(ino uint64, who LockHolder, l Lock) error {
+	s := c.session
+	if s.lock != nil {
+		return s.lock(ino, who, l)
+	}
+	if c.HasLease() && slices.ContainsFunc(c.f.locks.files[ino], func(h heldLock) bool { return h.LockHolder == who }) {
+		s.keepUnlock(missedUnlock{ino, who.Client.id, l})
+	}
+	return nil
+}
+
+func (s *session) keepUnlock(u missedUnlock) {
+	if len(s.unlocks) >= maxMissed {
+		s.overflow.Store(true)
+		return
+	}
+	s.unlocks = append(s.unlocks, u)
+}
+
+// leaseSuspended reports whether another client has the lease and cannot be asked for a lock.
+// lockTable.mu is held.
+func (c *Client) leaseSuspended() bool {
+	l := c.f.clients.lessee.Load()
+	if l == nil || l == c || l.session == nil || l.session.lock != nil {
+		return false
+	}
+	l.session.wanted = true
+	return true
+}
+
+// Suspend stops the calls of Notify and Lock; none runs when it returns. What they would have
+// said is kept. If the client has the lease, others wait for their locks from now on. The client's
+// own calls still work.
+func (c *Client) Suspend() {
+	s := c.session
+	c.f.locks.mu.Lock()
+	s.lock, s.next = nil, nil
+	c.f.locks.mu.Unlock()
+	s.mu.Lock()
+	s.notify = nil
+	s.mu.Unlock()
+	s.recall.Store(nil)
+}
+
+// Park leaves the session of a suspended client, none of whose calls runs, to the file system.
+// untold are changes that its kernel has yet to hear of. Park returns the number that Resume
+// needs. After an error, close the client.
+func (c *Client) Park(untold []Change) (id uint64, err error) {
+	f, s := c.f, c.session
+	if err := f.enter(); err != nil {
+		return 0, err
+	}
+	defer f.exit()
+	if f.opts.ReadOnly {
+		return c.parkVersion()
+	}
+	for _, ch := range untold {
+		s.keep(ch)
+	}
+	f.locks.mu.Lock()
+	defer f.locks.mu.Unlock()
+	if len(f.parked()) >= maxParked {
+		return 0, fmt.Errorf("%d mounts are paused already: %w", maxParked, atoll.ErrBusy)
+	}
+	s.parked, s.wanted, s.pause = time.Now(), false, nil
+	return c.id, nil
+}
+
+// Locked returns the inodes in which the client has locks.
+func (c *Client) Locked() (inos []uint64) {
+	t := &c.f.locks
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for ino, list := range t.files {
+		if slices.ContainsFunc(list, func(h heldLock) bool { return h.Client == c }) {
+			inos = append(inos, ino)
+		}
+	}
+	return inos
+}
+
+// parkVersion needs no session, since nothing changes in a version. Its locks cannot be stored.
+func (c *Client) parkVersion() (id uint64, err error) {
+	t := &c.f.locks
+	t.mu.Lock()
+	busy := len(t.files) > 0
+	t.mu.Unlock()
+	if busy {
+		return 0, fmt.Errorf("locks in a version cannot be kept: %w", atoll.ErrBusy)
+	}
+	c.Close()
+	return c.f.versionID(), nil
+}
+
+// versionID stands for the session of any mount of a version; 0 if the version is not known.
+func (f *FS) versionID() uint64 {
+	if f.opts.Medium == 0 {
+		return 0
+	}
+	return f.opts.Medium<<32 ^ f.opts.Version
+}
+
+// parked returns the clients that are; lockTable.mu is held.
+func (f *FS) parked() (list []*Client) {
+	for _, c := range f.clients.all() {
+		if c.session != nil && !c.session.parked.IsZero() {
+			list = append(list, c)
+		}
+	}
+	return list
+}
+
+// Resume continues a parked session with new callbacks, once. recall is as for Lease. The caller
+// tells its kernel of the changes that were missed, and then calls CaughtUp.
+func (f *FS) Resume(id uint64, o ClientOptions, recall func()) (c *Client, missed []Change, err error) {
+	if err := f.enter(); err != nil {
+		return nil, nil, err
+	}
+	defer f.exit()
+	if f.opts.ReadOnly {
+		if id == 0 || id != f.versionID() {
+			return nil, nil, ErrNoSession
+		}
+		return f.Attach(o), nil, nil
+	}
+	if c, err = f.unpark(id, o); err != nil {
+		return nil, nil, err
+	}
+	s := c.session
+	s.recall.Store(&recall)
+	s.mu.Lock()
+	s.notify = o.Notify
+	s.missedMu.Lock()
+	missed = slices.Collect(maps.Keys(s.missed))
+	s.missed = map[Change]struct{}{}
+	s.missedMu.Unlock()
+	s.mu.Unlock()
+	if s.overflow.Load() {
+		c.Close()
+		return nil, nil, ErrNoSession
+	}
+	return c, missed, nil
+}
+
+func (f *FS) unpark(id uint64, o ClientOptions) (*Client, error) {
+	f.locks.mu.Lock()
+	defer f.locks.mu.Unlock()
+	if f.closing.Load() { // it would not be asked to pause again
+		return nil, fmt.Errorf("resume a mount: %w", atoll.ErrClosed)
+	}
+	for _, c := range f.parked() {
+		if s := c.session; c.id == id && s.owner == o.Session.Owner {
+			s.parked, s.place, s.pause, s.next = time.Time{}, o.Session.Place, o.Session.Pause, o.Lock
+			c.o.Demoted, c.o.MaxLocks = o.Demoted, o.MaxLocks
+			c.KeepAtime(o.KeepAtime)
+			return c, nil
+		}
+	}
+	return nil, ErrNoSession
+}
+
+// CaughtUp says that the kernel of a resumed client has heard of all that it missed. Only now may
+// its programs get the locks that others gave back meanwhile. After an error, close the client.
+func (c *Client) CaughtUp() error {
+	s, t := c.session, &c.f.locks
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s.next == nil { // suspended again
+		return nil
+	}
+	if s.overflow.Load() {
+		return ErrNoSession
+	}
+	for _, u := range s.unlocks {
+		if err := s.next(u.ino, LockHolder{&Client{id: u.client}, u.Owner, u.Flock}, u.Lock); err != nil {
+			return err
+		}
+	}
+	s.lock, s.next, s.unlocks = s.next, nil, nil
+	close(t.changed)
+	t.changed = make(chan struct{})
+	return nil
+}
+
+// evict ends the parked sessions that are due. Their mounts cannot resume, and so cannot write
+// under a lock that another program gets now.
+func (f *FS) evict(due func(*Client) bool) {
+	f.locks.mu.Lock()
+	list := slices.DeleteFunc(f.parked(), func(c *Client) bool { return !due(c) })
+	for _, c := range list {
+		c.session.parked = time.Time{}
+	}
+	f.locks.mu.Unlock()
+	for _, c := range list {
+		f.log.Warn("paused mount given up; its open files will return errors", "place", c.session.place)
+		c.Close()
+	}
+}
+
+// expireSessions ends parked sessions that are too old, in the way, or too far behind.
+func (f *FS) expireSessions(now time.Time) {
+	f.evict(func(c *Client) bool {
+		s := c.session
+		age := now.Sub(s.parked).Abs()
+		return age > 2*MaxPause || s.wanted && age > lockGrace || s.overflow.Load()
+	})
+}
+
+// pauseClients lets all clients park before the file system closes.
+func (f *FS) pauseClients(ctx context.Context) {
+	var wg sync.WaitGroup
+	f.locks.mu.Lock()
+	f.closing.Store(true)
+	for _, c := range f.clients.all() {
+		if c.session != nil && c.session.pause != nil && ctx.Err() == nil {
+			wg.Go(c.session.pause)
+		}
+	}
+	f.locks.mu.Unlock()
+	wg.Wait()
+}

@@ -1,0 +1,213 @@
+package fs
+
+import (
+	"context"
+	"errors"
+	"math"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/atollstore/atoll/internal/medium/fs/fstest"
+	"github.com/atollstore/atoll/internal/medium/mediumtest"
+)
+
+// reopened opens one file system again and again.
+type reopened struct {
+	*FS
+	t *testing.T
+	v *fstest.Volume
+}
+
+func newReopened(t *testing.T) *reopened {
+	r := &reopened{t: t, v: fstest.New(t, mediumtest.NewCluster(t, 3))}
+	r.open(Options{Medium: 7, Epoch: 1})
+	t.Cleanup(func() {
+		no(t, r.Close(context.Background()))
+		r.v.Close()
+	})
+	return r
+}
+
+func (r *reopened) open(o Options) {
+	var err error
+	r.FS, err = Open(r.t.Context(), r.v.Volume, o)
+	no(r.t, err)
+}
+
+func (r *reopened) reopen(o Options) {
+	no(r.t, r.Close(r.t.Context()))
+	r.open(o)
+}
+
+// stored returns ErrNotExist for an inode that the index does not keep.
+func (r *reopened) stored(ino uint64) error {
+	no(r.t, r.reapAll())
+	k := key1(keyInode, ino)
+	_, err := r.index.get(k.one())
+	return err
+}
+
+// mountOptions are those of a mount whose kernel notes the locks that it hears of.
+func mountOptions(heard *[]Lock) ClientOptions {
+	return ClientOptions{Hold: true, Session: &SessionOptions{}, Notify: func(Change) {}, Lock: func(_ uint64, _ LockHolder, l Lock) error {
+		*heard = append(*heard, l)
+		return nil
+	}}
+}
+
+func park(t *testing.T, c *Client) uint64 {
+	t.Helper()
+	c.Suspend()
+	id, err := c.Park(nil)
+	no(t, err)
+	return id
+}
+
+var wholeFile = Lock{To: math.MaxInt64, Kind: WriteLock}
+
+func TestSessionOutlivesClose(t *testing.T) {
+	r, o := newReopened(t), mountOptions(new([]Lock))
+	c := r.Attach(o)
+	a, err := c.Make(Root, "a", Make{})
+	no(t, err)
+	temp, err := c.Temp(Root, Make{})
+	no(t, err)
+	no(t, errors.Join(c.Write(t.Context(), a.Ino, make([]byte, 9000), 0, false), c.Fsync(t.Context(), a.Ino), c.Unlink(Root, "a")))
+	no(t, c.Lock(t.Context(), a.Ino, wholeFile, nil))
+	id := park(t, c)
+	r.reopen(Options{Medium: 7, Epoch: 2})
+	r.reopen(Options{Medium: 7, Epoch: 3}) // an owner that nobody has used passes it on
+
+	if err := r.Attach(ClientOptions{}).Lock(t.Context(), a.Ino, wholeFile, nil); err != ErrLocked {
+		t.Errorf("the lock of a parked session: %v", err)
+	}
+	if _, _, err := r.Resume(id, ClientOptions{Session: &SessionOptions{Owner: "another"}}, nil); err != ErrNoSession {
+		t.Errorf("resumed by another owner: %v", err)
+	}
+	c, _, err = r.Resume(id, o, nil)
+	no(t, err)
+	if _, _, err := r.Resume(id, o, nil); err != ErrNoSession {
+		t.Errorf("resumed twice: %v", err)
+	}
+	if got, err := c.Attr(a.Ino); err != nil || got.Nlink != 0 || got.Size != 9000 {
+		t.Errorf("the unlinked file is %+v, %v", got, err)
+	}
+	if _, err := c.Link(a.Ino, Root, "a"); err != ErrNotExist {
+		t.Errorf("the unlinked file gets a name: %v", err)
+	}
+	_, err = c.Link(temp.Ino, Root, "temp")
+	no(t, errors.Join(err, r.Check(t.Context())))
+	c.Forget(a.Ino, 1)
+	if err := r.stored(a.Ino); err != ErrNotExist {
+		t.Errorf("the unlinked file after its last user: %v", err)
+	}
+	no(t, r.Check(t.Context()))
+}
+
+func TestSessionOfAnotherState(t *testing.T) {
+	r, o := newReopened(t), mountOptions(new([]Lock))
+	for what, next := range map[string]func(){
+		"an owner in between": func() { r.reopen(Options{Medium: 7, Epoch: 3}) },
+		"a clone":             func() { r.reopen(Options{Medium: 8, Epoch: 2}) },
+		"a restore":           func() { r.reopen(Options{Medium: 7, Epoch: 2, Restored: true}) },
+		"a crash":             func() { r.Abort(); r.open(Options{Medium: 7, Epoch: 2}) },
+		"a long time":         func() { r.expireSessions(time.Now().Add(3 * MaxPause)) },
+	} {
+		r.reopen(Options{Medium: 7, Epoch: 1})
+		c := r.Attach(o)
+		temp, err := c.Temp(Root, Make{})
+		no(t, errors.Join(err, r.Sync(t.Context())))
+		id := park(t, c)
+		next()
+		if _, _, err := r.Resume(id, o, nil); err != ErrNoSession {
+			t.Errorf("resumed after %s: %v", what, err)
+		}
+		if err := r.stored(temp.Ino); err != ErrNotExist {
+			t.Errorf("its file without a name after %s: %v", what, err)
+		}
+	}
+}
+
+// While the kernel with the lease is away nobody gets a lock, and it hears of changes before unlocks.
+func TestParkedLease(t *testing.T) {
+	var heard []Lock
+	r, o := newReopened(t), mountOptions(&heard)
+	c, other := r.Attach(o), r.Attach(ClientOptions{})
+	c.Lease(func() {})
+	a, err := c.Make(Root, "a", Make{})
+	no(t, errors.Join(err, other.Lock(t.Context(), a.Ino, wholeFile, nil)))
+	id := park(t, c)
+	no(t, errors.Join(other.Write(t.Context(), a.Ino, []byte("1"), 5, false), other.Write(t.Context(), a.Ino, []byte("2"), 9, false)))
+	r.reopen(Options{Medium: 7, Epoch: 2}) // which ends other's lock
+
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	other, heard = r.Attach(ClientOptions{}), nil
+	waits := func(when string) {
+		t.Helper()
+		_, terr := other.LockedBy(ended, Root, wholeFile)
+		if err := other.Lock(ended, Root, wholeFile, nil); err != ErrInterrupted || terr != ErrInterrupted || len(heard) > 0 {
+			t.Fatalf("%s a lock is taken (%v) or tested (%v), or the kernel has heard %v", when, err, terr, heard)
+		}
+	}
+	waits("in the pause")
+	c, missed, err := r.Resume(id, o, func() {})
+	if err != nil || !slices.Equal(missed, []Change{{Ino: a.Ino, Data: true}}) || !c.HasLease() {
+		t.Fatalf("it has missed %+v, %v", missed, err)
+	}
+	waits("before it has caught up")
+	no(t, c.CaughtUp())
+	if !slices.Equal(heard, []Lock{{To: math.MaxInt64}}) {
+		t.Errorf("the kernel has heard %+v", heard)
+	}
+	no(t, other.Lock(ended, Root, wholeFile, nil))
+}
+
+// A parked session gives way after the grace period, and then cannot write under its lock.
+func TestParkedSessionGivesWay(t *testing.T) {
+	r, o := newReopened(t), mountOptions(new([]Lock))
+	c, other := r.Attach(o), r.Attach(ClientOptions{})
+	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
+	id := park(t, c)
+	r.expireSessions(time.Now().Add(2 * lockGrace)) // it is in nobody's way yet
+	if err := other.Lock(t.Context(), Root, wholeFile, nil); err != ErrLocked {
+		t.Fatalf("the lock of a parked session: %v", err)
+	}
+	r.expireSessions(time.Now().Add(2 * lockGrace))
+	no(t, other.Lock(t.Context(), Root, wholeFile, nil))
+	if _, _, err := r.Resume(id, o, nil); err != ErrNoSession {
+		t.Errorf("resumed without its lock: %v", err)
+	}
+}
+
+func sampleSessions() storedSessions {
+	lock := missedUnlock{9, 1 << 63, Lock{Owner: 3, File: 4, From: 5, To: math.MaxInt64, Kind: WriteLock, Flock: true, PID: 6}}
+	return storedSessions{medium: 7, epoch: 300, temps: []uint64{12}, list: []storedSession{{
+		id: 1 << 63, lease: true, parked: 1_700_000_000, owner: "user a", place: "here", holds: []storedHold{{9, 1}, {12, 200}},
+		locks: []missedUnlock{lock}, unlocks: []missedUnlock{{ino: 9, client: 2}}, missed: []Change{{Ino: 1, Data: true, Parent: 1, Name: "näme", Child: 9}},
+	}, {id: 2, shared: true}}}
+}
+
+func TestGoldenSessions(t *testing.T) {
+	want := sampleSessions()
+	golden(t, "v1.sessions", want.encode())
+	if got, err := decodeSessions(want.encode()); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("read %+v, %v", got, err)
+	}
+}
+
+func FuzzSessions(f *testing.F) {
+	sample := sampleSessions()
+	f.Add(sample.encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		r, err := decodeSessions(b)
+		if err != nil {
+			return
+		}
+		if again, err := decodeSessions(r.encode()); err != nil || !reflect.DeepEqual(again, r) {
+			t.Errorf("%+v is read back as %+v, %v", r, again, err)
+		}
+	})
+}

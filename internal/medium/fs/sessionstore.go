@@ -1,0 +1,314 @@
+package fs
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// Close stores the parked sessions as its last change to the index, for the next epoch only: after
+// any other opening, by a crashed server or by a release that ignores them, they describe a past state.
+
+const (
+	sessionsMagic   = "atollmnt"
+	sessionsVersion = 1
+	// maxSessionsBytes bounds the record. A held inode takes about two bytes.
+	maxSessionsBytes = 16 << 20
+)
+
+// Parked sessions: "atollmnt", then unsigned varints. A list or a text begins with its length.
+//
+//	version (1), medium, epoch in which it was written
+//	list of inodes without a name that may still get one (O_TMPFILE)
+//	list of sessions:
+//	  number, flags (1 has the lease, 2 has had company), when it was parked (Unix seconds),
+//	  owner (text), place (text)
+//	  list of held inodes: distance from the one before, count
+//	  list of locks, and list of others' unlocks that its kernel has missed:
+//	    inode, session, owner, open file, first byte, last byte, kind (0 none, 1 read,
+//	    2 write), 1 for flock, process
+//	  list of changes that its kernel has missed: inode, 1 for data, directory, name (text), child
+type storedSessions struct {
+	medium, epoch uint64
+	temps         []uint64
+	list          []storedSession
+}
+
+type storedSession struct {
+	id             uint64
+	lease, shared  bool
+	parked         int64
+	owner, place   string
+	holds          []storedHold // by inode
+	locks, unlocks []missedUnlock
+	missed         []Change
+}
+
+type storedHold struct{ ino, count uint64 }
+
+func bit(on bool) uint64 {
+	if on {
+		return 1
+	}
+	return 0
+}
+
+func (r *storedSessions) encode() []byte {
+	b := []byte(sessionsMagic)
+	put := func(numbers ...uint64) {
+		for _, n := range numbers {
+			b = binary.AppendUvarint(b, n)
+		}
+	}
+	text := func(s string) { b = append(binary.AppendUvarint(b, uint64(len(s))), s...) }
+	put(sessionsVersion, r.medium, r.epoch, uint64(len(r.temps)))
+	put(r.temps...)
+	put(uint64(len(r.list)))
+	for _, s := range r.list {
+		put(s.id, bit(s.lease)|bit(s.shared)<<1, uint64(s.parked))
+		text(s.owner)
+		text(s.place)
+		put(uint64(len(s.holds)))
+		last := uint64(0)
+		for _, h := range s.holds {
+			put(h.ino-last, h.count)
+			last = h.ino
+		}
+		for _, list := range [][]missedUnlock{s.locks, s.unlocks} {
+			put(uint64(len(list)))
+			for _, l := range list {
+				put(l.ino, l.client, l.Owner, l.File, uint64(l.From), uint64(l.To), uint64(l.Kind), bit(l.Flock), uint64(l.PID))
+			}
+		}
+		put(uint64(len(s.missed)))
+		for _, ch := range s.missed {
+			put(ch.Ino, bit(ch.Data), ch.Parent)
+			text(ch.Name)
+			put(ch.Child)
+		}
+	}
+	return b
+}
+
+// varints reads numbers, and zeros once one was bad.
+type varints struct {
+	rest []byte
+	bad  bool
+}
+
+func (v *varints) atMost(limit uint64) uint64 {
+	n, size := binary.Uvarint(v.rest)
+	if v.bad = v.bad || size <= 0 || n > limit; v.bad {
+		return 0
+	}
+	v.rest = v.rest[size:]
+	return n
+}
+
+func (v *varints) number() uint64 { return v.atMost(math.MaxUint64) }
+func (v *varints) int64() int64   { return int64(v.atMost(math.MaxInt64)) }
+
+func (v *varints) text() string {
+	n := v.atMost(uint64(len(v.rest)))
+	if v.bad = v.bad || n > uint64(len(v.rest)); v.bad {
+		return ""
+	}
+	s := string(v.rest[:n])
+	v.rest = v.rest[n:]
+	return s
+}
+
+func readList[T any](v *varints, item func() T) (list []T) {
+	for n := v.atMost(uint64(len(v.rest))); n > 0 && !v.bad; n-- {
+		list = append(list, item())
+	}
+	return list
+}
+
+func (v *varints) lock() missedUnlock {
+	return missedUnlock{v.number(), v.number(), Lock{
+		Owner: v.number(), File: v.number(), From: v.int64(), To: v.int64(),
+		Kind: LockKind(v.atMost(uint64(WriteLock))), Flock: v.atMost(1) == 1, PID: uint32(v.atMost(math.MaxUint32)),
+	}}
+}
+
+func (v *varints) session() storedSession {
+	id, flags, last := v.number(), v.atMost(3), uint64(0)
+	return storedSession{
+		id: id, lease: flags&1 != 0, shared: flags&2 != 0, parked: v.int64(), owner: v.text(), place: v.text(),
+		holds: readList(v, func() storedHold {
+			last += v.number()
+			return storedHold{last, v.number()}
+		}),
+		locks: readList(v, v.lock), unlocks: readList(v, v.lock),
+		missed: readList(v, func() Change {
+			return Change{Ino: v.number(), Data: v.atMost(1) == 1, Parent: v.number(), Name: v.text(), Child: v.number()}
+		}),
+	}
+}
+
+func decodeSessions(b []byte) (storedSessions, error) {
+	if len(b) < len(sessionsMagic) || string(b[:len(sessionsMagic)]) != sessionsMagic {
+		return storedSessions{}, fmt.Errorf("sessions of mounts: wrong magic: %w", atoll.ErrCorrupt)
+	}
+	v := &varints{rest: b[len(sessionsMagic):]}
+	if version := v.number(); version != sessionsVersion {
+		return storedSessions{}, fmt.Errorf("sessions of mounts in format %d: %w", version, atoll.ErrVersion)
+	}
+	r := storedSessions{medium: v.number(), epoch: v.number(), temps: readList(v, v.number), list: readList(v, v.session)}
+	if v.bad || len(v.rest) > 0 {
+		return storedSessions{}, fmt.Errorf("sessions of mounts: %w", atoll.ErrCorrupt)
+	}
+	return r, nil
+}
+
+// snapshotSessions describes the parked sessions. No operation runs.
+func (f *FS) snapshotSessions() storedSessions {
+	t := &f.locks
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := storedSessions{medium: f.opts.Medium, epoch: f.opts.Epoch}
+	parked := slices.DeleteFunc(f.parked(), func(c *Client) bool { return c.session.overflow.Load() })
+	locks := map[*Client][]missedUnlock{}
+	var released []missedUnlock // of clients that end with the file system
+	for ino, list := range t.files {
+		for _, h := range list {
+			if slices.Contains(parked, h.Client) {
+				locks[h.Client] = append(locks[h.Client], missedUnlock{ino, h.Client.id, h.Lock})
+			} else {
+				released = append(released, missedUnlock{ino, h.Client.id, Lock{Owner: h.Lock.Owner, Flock: h.Lock.Flock, To: math.MaxInt64}})
+			}
+		}
+	}
+	for _, c := range parked {
+		s := c.session
+		stored := storedSession{
+			id: c.id, lease: c.HasLease(), shared: c.Shared(), parked: s.parked.Unix(), owner: s.owner, place: s.place,
+			holds: c.sortedHolds(), locks: locks[c],
+		}
+		s.missedMu.Lock()
+		stored.missed = slices.Collect(maps.Keys(s.missed))
+		s.missedMu.Unlock()
+		if stored.lease {
+			stored.unlocks = slices.Concat(s.unlocks, released)
+		}
+		r.list = append(r.list, stored)
+	}
+	return r
+}
+
+func (c *Client) sortedHolds() (list []storedHold) {
+	for i := range c.holds {
+		s := &c.holds[i]
+		s.Lock()
+		for ino, n := range s.m {
+			list = append(list, storedHold{ino, n})
+		}
+		s.Unlock()
+	}
+	slices.SortFunc(list, func(a, b storedHold) int { return cmp.Compare(a.ino, b.ino) })
+	return list
+}
+
+// saveSessions stores the parked sessions, if there is room. All else is in the index already.
+func (f *FS) saveSessions() error {
+	r := f.snapshotSessions()
+	if len(r.list) == 0 || r.epoch == 0 {
+		return nil
+	}
+	err := f.eachOrphan(func(ino uint64) error {
+		in, err := f.get(ino)
+		if err != nil {
+			return err
+		}
+		in.mu.Lock()
+		defer f.release(in)
+		if in.temp {
+			r.temps = append(r.temps, ino)
+		}
+		return nil
+	})
+	record := r.encode()
+	if err == nil && len(record) > maxSessionsBytes {
+		err = fmt.Errorf("they take %d bytes, more than %d: %w", len(record), maxSessionsBytes, atoll.ErrTooLarge)
+	}
+	if err == nil {
+		err = f.index.prepare()
+	}
+	if err != nil {
+		f.log.Warn("sessions of paused mounts not stored; their open files will return errors", "err", err)
+		return nil
+	}
+	b := f.index.batch()
+	b.set([]byte{keySessions}, record)
+	if err := b.commit(); err != nil {
+		return err
+	}
+	return f.index.sync()
+}
+
+// loadSessions parks the sessions that the previous epoch has left, and returns the inodes that
+// may still get a name. It removes the record, so that no version has it.
+func (f *FS) loadSessions() (temps []uint64, err error) {
+	v, err := f.index.get([]byte{keySessions})
+	if err == ErrNotExist {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	b := f.index.batch()
+	b.delete([]byte{keySessions})
+	if err := b.commit(); err != nil {
+		return nil, err
+	}
+	r, err := decodeSessions(v)
+	if err != nil {
+		f.log.Warn("sessions of paused mounts not read; their open files will return errors", "err", err)
+	}
+	if err != nil || f.opts.Restored || r.medium != f.opts.Medium || r.epoch+1 != f.opts.Epoch {
+		return nil, nil
+	}
+	for _, stored := range r.list {
+		f.restoreSession(stored)
+	}
+	f.expireSessions(time.Now())
+	return r.temps, nil
+}
+
+func (f *FS) restoreSession(stored storedSession) {
+	c := f.Attach(ClientOptions{Hold: true, Session: &SessionOptions{Owner: stored.owner, Place: stored.place}})
+	c.id, c.session.parked, c.session.unlocks = stored.id, time.Unix(stored.parked, 0), stored.unlocks
+	if stored.shared {
+		c.shared.Store(true)
+	}
+	if stored.lease {
+		f.clients.lessee.Store(c)
+	}
+	for _, h := range stored.holds {
+		c.holds[h.ino%64].m[h.ino] = h.count
+	}
+	for _, l := range stored.locks {
+		f.locks.files[l.ino] = append(f.locks.files[l.ino], heldLock{LockHolder{c, l.Owner, l.Flock}, l.Lock})
+	}
+	for _, ch := range stored.missed {
+		c.session.missed[ch] = struct{}{}
+	}
+}
+
+// keepOrphan brings an inode without a name back into memory for a session that holds it.
+func (f *FS) keepOrphan(ino uint64, temp bool) error {
+	in, err := f.get(ino) // stays pinned, as after bare
+	if err != nil {
+		return err
+	}
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.orphan, in.temp, in.rec.nlink, in.told = true, temp, 0, counted{}
+	return nil
+}
