@@ -86,15 +86,19 @@ func TestPlainUserMounts(t *testing.T) {
 	expect("mkdir n; atoll mount photos:/d n --server http://"+gateway.api()+login+"; echo 4 >n/b; chmod u+s n/b 2>/dev/null || cat m/d/b; atoll umount n", "4")
 	gateway.stop()
 
-	// A program with a file open for writing may lose a lock, so it is fenced after the restart.
-	expect("mkfifo opened back result; touch fail", "")
-	holder := shell(t.Context(), "exec 3<>m/a; echo >opened; read x <back; if echo x >m/x; then echo wrote; else echo fenced; fi >result")
+	// A program with a file open for writing goes on after a restart. In a crash it may lose a lock,
+	// so it is fenced after that.
+	expect("mkfifo opened restarted back result; touch fail", "")
+	holder := shell(t.Context(), "exec 3<>m/a; echo >opened; read x <restarted; cat <&3 >result; read x <back; if echo x >m/x; then echo wrote; else echo fenced; fi >result")
 	if err := holder.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = holder.Wait() }) // the end of the test's context has killed it
 	expect("cat opened", "")
 	s.stop()
+	s.start()
+	expect("echo >restarted; cat result; sync m", "1 2")
+	s.kill()
 	expect("! touch m/lost 2>/dev/null", "")
 	s.start()
 	eventually(t, "the mount is back", func() bool { _, err := try("test -f m/a; echo 3 >>m/a"); return err == nil })

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"connectrpc.com/connect"
+	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -57,6 +58,18 @@ func (c mountClient) put(_ context.Context, value string) error {
 func (c mountClient) get(context.Context) (string, error) {
 	text, err := os.ReadFile(filepath.Join(c.mount, valueFile))
 	return string(text), err
+}
+
+// endPause gives up a mount that waits for its server's next start, as its holder would after minutes.
+func (c mountClient) endPause(t *testing.T) {
+	busy, err := unix.Open(c.mount, unix.O_PATH|unix.O_CLOEXEC, 0) // so it stays in the tree
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(busy)
+	if err := unix.Unmount(c.mount, unix.MNT_FORCE); err != unix.EBUSY {
+		t.Fatalf("abort the mount: %v", err)
+	}
 }
 
 func (c mountClient) close() {

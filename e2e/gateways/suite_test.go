@@ -380,6 +380,9 @@ func (g *gateway) connectIdle(t *testing.T, s *server) {
 // disconnected checks that the client of a server that has stopped gets an error.
 func (g *gateway) disconnected(t *testing.T) {
 	g.needClient(t)
+	if m, ok := g.client.(mountClient); ok {
+		m.endPause(t)
+	}
 	if bounded(t, "write", func(ctx context.Context) error { return g.client.put(ctx, "late") }) == nil {
 		t.Error("a write was acknowledged after the server had stopped")
 	}

@@ -70,6 +70,7 @@ type fileMount struct {
 	once        sync.Once     // who closes end
 	keep        bool          // set before that: the next start of the server makes it again
 	over        chan struct{} // closed when its goroutine has ended
+	left        *fuse.Paused  // set before that: it is for the next start
 
 	mu     sync.Mutex
 	now    *fuse.Mount // nil while there is none
@@ -505,6 +506,9 @@ func (f *Mounts) Drain() {
 	defer f.cut()
 	for _, m := range list {
 		<-m.over
+	}
+	for _, m := range list {
+		f.hold(m)
 	}
 	f.guests.Wait()
 }

@@ -50,18 +50,29 @@ func (f *Mounts) pause(m *fileMount, now *mounted) *fuse.Paused {
 	return paused
 }
 
-// leave gives a paused mount that has been told to end to a holder, if the next server wants it.
+// leave deals with a paused mount that has been told to end. If the next server wants it, Drain
+// calls hold.
 func (f *Mounts) leave(m *fileMount, paused *fuse.Paused) {
 	if m.keep && f.opts.Holder != nil {
-		err := paused.Hold(f.opts.Holder(m.Dir), f.holderSocket(m))
-		if err == nil {
-			f.log.Info("mount paused until the next start", "dir", m.Dir, "until", paused.Deadline().Format(time.RFC3339))
-			return
-		}
-		f.log.Warn("mount not kept; its open files will return errors", "dir", m.Dir, "err", err)
+		m.left = paused
+		return
 	}
 	paused.Cut()
 	f.clear(m)
+}
+
+// hold gives a mount that was left paused to a holder. All mounts must have ended or paused: a child
+// that inherited a file on one that pauses could not close it, and so would never start.
+func (f *Mounts) hold(m *fileMount) {
+	if m.left == nil {
+		return
+	}
+	if err := m.left.Hold(f.opts.Holder(m.Dir), f.holderSocket(m)); err != nil {
+		f.log.Warn("mount not kept; its open files will return errors", "dir", m.Dir, "err", err)
+		m.left.Cut()
+		return
+	}
+	f.log.Info("mount paused until the next start", "dir", m.Dir, "until", m.left.Deadline().Format(time.RFC3339))
 }
 
 // takeHeld returns the mount that the last server has paused, or nil.

@@ -22,7 +22,7 @@ import (
 //	relay: resume, ticket    in the place of INIT
 //	server: resumed          or refused; if it is to be tried again, the connection ends
 //	relay: pause             asks for what follows, which the server may also begin
-//	server: stop             no more notices come
+//	server: stop             no more notices come, but for calls
 //	relay: stopped           no more requests come
 //	server: parked, ticket   all answers were sent
 //

@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -125,8 +126,9 @@ func (m *Mount) relay(conn net.Conn, t *ticket) {
 		for {
 			select {
 			case <-pausing:
-				pausing = nil
-				_ = r.send(controlMessage{Kind: kindPause}.request()) // answer tells
+				if pausing = nil; !r.stopping.Load() { // else the server may not read it, and reset the connection
+					_ = r.send(controlMessage{Kind: kindPause}.request()) // answer tells
+				}
 			case <-m.dev.gone:
 				close(m.done)
 				_ = conn.Close()
@@ -179,9 +181,9 @@ type relay struct {
 
 	news     sync.WaitGroup // notices that the kernel has not taken yet
 	helpers  sync.WaitGroup // goroutines for the server's control messages
-	stopOnce sync.Once
-	stash    int     // of the mirror, once stop has returned; else -1
-	ticket   *ticket // once the server has parked the mount
+	stopping atomic.Bool    // the server has said so
+	stash    int            // of the mirror, once stop has returned; else -1
+	ticket   *ticket        // once the server has parked the mount
 
 	locks struct { // files that were locked from here
 		sync.Mutex
@@ -309,6 +311,9 @@ func (r *relay) answer() {
 		case controlID:
 			return r.control(p)
 		case 0: // it answers no request
+			if r.stopping.Load() {
+				return fmt.Errorf("notice after the last one: %w", atoll.ErrInvalid)
+			}
 			r.news.Add(1)
 			select {
 			case news <- slices.Clone(p):
@@ -359,8 +364,8 @@ func (r *relay) control(p []byte) error {
 	switch {
 	case err != nil:
 		return err
-	case c.Kind == kindStop:
-		r.helpers.Go(func() { r.stopOnce.Do(r.stop) })
+	case c.Kind == kindStop && !r.stopping.Swap(true):
+		r.helpers.Go(r.stop)
 	case c.Kind == kindParked:
 		r.ticket = c.Ticket
 		return io.EOF

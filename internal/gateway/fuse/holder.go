@@ -104,7 +104,8 @@ func readHeldState(state *os.File) (s heldState, err error) {
 // RunHolder is the process that Hold starts. It returns when the mount was taken, unmounted or has
 // waited too long, or when ctx ends. The process must exit then.
 func RunHolder(ctx context.Context) error {
-	if target, _ := os.Readlink(fmt.Sprint("/proc/self/fd/", holderDevice)); target != "/dev/fuse" {
+	var st unix.Stat_t
+	if err := unix.Fstat(holderDevice, &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFCHR {
 		return fmt.Errorf("only a server that stops can start a holder of a mount: %w", atoll.ErrInvalid)
 	}
 	state := os.NewFile(holderState, "state")

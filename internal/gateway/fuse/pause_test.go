@@ -122,13 +122,15 @@ func startScript(t *testing.T, dir string) *script {
 	stdin, in, ierr := os.Pipe()
 	out, stdout, oerr := os.Pipe()
 	cmd := exec.Command("bash")
-	cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = dir, stdin, stdout, stdout
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, stdout, stdout
 	no(t, errors.Join(ierr, oerr, cmd.Start(), stdin.Close(), stdout.Close()))
 	t.Cleanup(func() {
 		_, _, _ = in.Close(), out.Close(), Clear(dir)
 		_ = cmd.Wait()
 	})
-	return &script{t, in, out}
+	s := &script{t, in, out}
+	s.says("cd "+dir, "") // not by cmd.Dir: this process may stand still until its child has called exec
+	return s
 }
 
 func (s *script) begin(line string) { fmt.Fprintf(s.in, "%s; echo '$'\n", line) }
