@@ -125,6 +125,9 @@ func TestMountsOutliveRestart(t *testing.T) {
 			if r := s.try("umount", dir); r.code != 6 || len(processesWith(dir)) != 1 {
 				t.Fatalf("unmounted while in use, or no holder: %+v, %q", r, processesWith(dir))
 			}
+			if r := s.try("mount", "--client", "files", dir); r.code != 4 || !strings.Contains(r.err, "paused") {
+				t.Fatalf("mounted over a paused mount: %+v", r)
+			}
 			s.atoll("umount", idle)
 			eventually(t, "the holder goes with its mount", func() bool { return len(processesWith(idle)) == 0 })
 		}
@@ -143,6 +146,36 @@ func TestMountsOutliveRestart(t *testing.T) {
 		if got := r.ask(); got == "ok\n" {
 			t.Errorf("the program on %s has not noticed the crash", r.dir)
 		}
+	}
+}
+
+// A program that has lost a lock in a crash stays fenced across a later restart.
+func TestFenceOutlivesRestart(t *testing.T) {
+	needRoot(t)
+	t.Parallel()
+	s := startServer(t)
+	s.atoll("fs", "create", "files")
+	dir := mountAt(s, "files", "m")
+	const script = `exec 3<>"$0/a"; echo opened; read x; echo x 2>&- >"$0/b" || echo fenced`
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", script, dir)
+	in, ierr := cmd.StdinPipe()
+	out, oerr := cmd.StdoutPipe()
+	if err := errors.Join(ierr, oerr, cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	lines := bufio.NewScanner(out)
+	lines.Scan()
+	s.kill()
+	s.start()
+	s.mountedAgain(dir)
+	s.stop()
+	s.start()
+	fmt.Fprintln(in)
+	if lines.Scan(); lines.Text() != "fenced" {
+		t.Errorf("the program says %q", lines.Text())
+	}
+	if err := cmd.Wait(); err != nil {
+		t.Error(err)
 	}
 }
 

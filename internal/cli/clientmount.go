@@ -185,6 +185,9 @@ func (a *App) relay(ctx context.Context, req *atollv1.MountRequest, uncovered *f
 	if err != nil {
 		return nil, fmt.Errorf("mount %s: %w", req.Name, err)
 	}
+	if fuse.IsPaused(req.Dir) {
+		return nil, api.WithHint(fmt.Errorf("mount on %s: a paused mount is there: %w", req.Dir, atoll.ErrExist), "atoll umount "+req.Dir)
+	}
 	if name, served := fuse.Found(req.Dir, time.Second); served {
 		return nil, api.WithHint(fmt.Errorf("mount on %s: %s is mounted there: %w", req.Dir, name, atoll.ErrExist), "atoll umount "+req.Dir)
 	}

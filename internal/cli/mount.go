@@ -152,7 +152,7 @@ func (a *App) umount(cmd *cobra.Command, dir string, force bool) error {
 	default:
 		return err
 	}
-	if !force && fuse.IsPaused(dir) { // its server has made everything durable, or is about to
+	if !force && fuse.IsPaused(dir) { // pausing has made everything durable
 		return leave(dir)
 	}
 	wait := forceWait

@@ -248,6 +248,9 @@ func (f *Mounts) open(ctx context.Context, name string, where route.Placement) (
 
 // mountable checks that a directory is there, with no mount of Atoll on it but a dead one.
 func mountable(dir string) error {
+	if fuse.IsPaused(dir) {
+		return api.WithHint(fmt.Errorf("mount on %s: another process has a paused mount there: %w", dir, atoll.ErrExist), "atoll umount "+dir)
+	}
 	switch name, served := fuse.Found(dir, answerWait); {
 	case served:
 		return api.WithHint(fmt.Errorf("mount on %s: another process has %s there: %w", dir, name, atoll.ErrExist), "umount "+dir)

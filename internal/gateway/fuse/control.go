@@ -29,6 +29,7 @@ import (
 // A mount that has the lease keeps it when its file system moves away. Then also:
 //
 //	server: notify, lock     calls for the kernel's caches and for the mirror
+//	server: ping             a call that does nothing
 //	relay: result            of a call
 //	relay: relock            the mirror has lost its locks
 const (
@@ -47,6 +48,7 @@ const (
 	kindParked  = "parked"
 	kindNotify  = "notify"
 	kindLock    = "lock"
+	kindPing    = "ping"
 	kindResult  = "result"
 	kindRelock  = "relock"
 )

@@ -369,7 +369,7 @@ func (r *relay) control(p []byte) error {
 	case c.Kind == kindParked:
 		r.ticket = c.Ticket
 		return io.EOF
-	case c.Kind == kindNotify && r.lease, c.Kind == kindLock && r.lease:
+	case c.Kind == kindNotify && r.lease, c.Kind == kindLock && r.lease, c.Kind == kindPing:
 		r.helpers.Go(func() {
 			_ = r.send(controlMessage{Kind: kindResult, Call: c.Call, Errno: r.run(c)}.request()) // answer tells
 		})
@@ -379,7 +379,10 @@ func (r *relay) control(p []byte) error {
 
 // run does what a server calls for.
 func (r *relay) run(c controlMessage) unix.Errno {
-	if c.Kind == kindNotify {
+	switch c.Kind {
+	case kindPing:
+		return 0
+	case kindNotify:
 		return r.m.dev.write(c.Notice, nil)
 	}
 	l := c.Lock

@@ -142,6 +142,42 @@ func (f *fence) processes() []int {
 	return slices.Sorted(maps.Keys(f.stale))
 }
 
+// fencedFile is a descriptor of a stopped process, as a holder keeps it.
+type fencedFile struct {
+	PID  int    `json:"pid"`
+	Path string `json:"path"`
+	Dev  uint64 `json:"dev"`
+}
+
+func (f *fence) save() (list []fencedFile) {
+	if f == nil {
+		return nil
+	}
+	<-f.ready
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for pid, files := range f.stale {
+		for _, d := range files {
+			if d.open() {
+				list = append(list, fencedFile{pid, d.path, d.dev})
+			}
+		}
+	}
+	return list
+}
+
+// restoreFence returns the fence of a directory that another process has saved.
+func restoreFence(dir string, list []fencedFile) *fence {
+	f := newFence()
+	f.stale = map[int][]descriptor{}
+	for _, file := range list {
+		f.stale[file.PID] = append(f.stale[file.PID], descriptor{file.Path, file.Dev})
+	}
+	close(f.ready)
+	fences.Store(dir, f)
+	return f
+}
+
 // changes are the requests that a fence stops: SETATTR, SYMLINK, MKNOD, MKDIR, UNLINK, RMDIR,
 // RENAME, LINK, WRITE, CREATE, FALLOCATE, RENAME2 and COPY_FILE_RANGE.
 var changes = [...]bool{4: true, 6: true, 8: true, 9: true, 10: true, 11: true, 12: true, 13: true, 16: true, 35: true, 43: true, 45: true, 47: true}

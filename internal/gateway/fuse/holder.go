@@ -40,10 +40,11 @@ const (
 
 // heldState is a Paused without its descriptors.
 type heldState struct {
-	Dir    string    `json:"dir"`
-	Minor  int       `json:"minor"`
-	Until  time.Time `json:"until"`
-	Ticket *ticket   `json:"ticket"`
+	Dir    string       `json:"dir"`
+	Minor  int          `json:"minor"`
+	Until  time.Time    `json:"until"`
+	Ticket *ticket      `json:"ticket"`
+	Fenced []fencedFile `json:"fenced,omitempty"`
 }
 
 // Hold leaves the mount to a new process that calls RunHolder, and that TakeHeld finds at a
@@ -91,7 +92,7 @@ func (p *Paused) holderFiles(socket string) (files []*os.File, err error) {
 		return files, err
 	}
 	state := os.NewFile(uintptr(fd), "mount")
-	return append(files, state), json.NewEncoder(state).Encode(heldState{p.dir, p.minor, p.until, p.ticket})
+	return append(files, state), json.NewEncoder(state).Encode(heldState{p.dir, p.minor, p.until, p.ticket, p.fence.save()})
 }
 
 func readHeldState(state *os.File) (s heldState, err error) {
@@ -173,7 +174,7 @@ func TakeHeld(socket, dir string) (*Paused, error) {
 		closeAll(fds[:2])
 		return nil, fmt.Errorf("take the mount on %s from its holder: %w", dir, err)
 	}
-	return &Paused{dir: dir, minor: s.Minor, dev: fds[0], locks: fds[1], ticket: s.Ticket, until: s.Until, held: true, marker: markPaused(s.Minor)}, nil
+	return &Paused{dir: dir, minor: s.Minor, dev: fds[0], locks: fds[1], ticket: s.Ticket, until: s.Until, fence: restoreFence(dir, s.Fenced), held: true, marker: markPaused(s.Minor)}, nil
 }
 
 // receivedFiles returns the descriptors in the control data of a message.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -143,11 +144,13 @@ func pausedAddress(minor int) *unix.SockaddrUnix {
 
 // markPaused returns a socket that IsPaused finds for as long as it is open, or -1.
 func markPaused(minor int) int {
-	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return -1
 	}
-	_ = unix.Bind(fd, pausedAddress(minor)) // without it the mount passes for a slow one
+	if unix.Bind(fd, pausedAddress(minor)) == nil {
+		_ = unix.Listen(fd, unix.SOMAXCONN) // without it the mount passes for a slow one
+	}
 	return fd
 }
 
@@ -157,12 +160,16 @@ func IsPaused(dir string) bool {
 	if at == nil {
 		return false
 	}
-	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return false
 	}
 	defer unix.Close(fd)
-	return unix.Connect(fd, pausedAddress(at.minor)) == nil
+	if unix.Connect(fd, pausedAddress(at.minor)) != nil {
+		return false
+	}
+	peer, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED) // anybody can bind the address
+	return err == nil && strings.Contains(at.words+",", fmt.Sprintf(",user_id=%d,", peer.Uid))
 }
 
 // mount returns the Mount that takes over, with the locks of others that its kernel keeps.

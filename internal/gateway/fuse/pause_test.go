@@ -218,7 +218,11 @@ func TestResumeWaiter(t *testing.T) {
 	held := startScript(t, holder.Dir())
 	held.says("exec 3<lock; flock 3", "")
 	s.begin("flock 3; echo $?")
+	deadline := time.Now().Add(2 * time.Minute)
 	for m.pause(); len(m.paused.ticket.Waiters) == 0; m.pause() {
+		if time.Now().After(deadline) {
+			t.Fatal("no request waits for the lock")
+		}
 		no(t, m.resume(true))
 		_, err := os.Stat(m.Dir() + "/lock") // gives it time
 		no(t, err)
@@ -247,7 +251,7 @@ func TestResumeAfterCrash(t *testing.T) {
 	p := newPrimary(t)
 	m := p.mount(true, Options{})
 	s := startScript(t, m.Dir())
-	s.says("exec 3>file; sync file", "")
+	s.says("exec 3>file; echo kept >&3", "")
 	m.pause()
 	if !IsPaused(m.Dir()) || !m.paused.Resumable() {
 		t.Error("it does not look paused")
@@ -263,6 +267,26 @@ func TestResumeAfterCrash(t *testing.T) {
 	m.paused.Cut()
 	m.paused = nil
 	s.expect("1")
+	startScript(t, p.mount(false, Options{}).Dir()).says("cat file", "kept") // a pause makes it durable
+}
+
+// A relay that has the lease and does not answer loses it.
+func TestSilentRelayLosesLease(t *testing.T) {
+	if os.Getenv("ATOLL_LONG") == "" {
+		t.Skip("waits for a timeout")
+	}
+	p := newPrimary(t)
+	m := p.mount(false, Options{})
+	m.pause()
+	conn := p.dial(Options{})
+	defer conn.Close()
+	no(t, presentTicket(conn, m.paused.ticket))
+	c := p.f.Attach(fs.ClientOptions{})
+	_, err := c.Make(fs.Root, "a", fs.Make{})
+	no(t, err)
+	if p.served.Wait(); !c.Lease(func() {}) {
+		t.Error("the lease is not free")
+	}
 }
 
 // A holder gives up when its mount has waited too long.

@@ -46,6 +46,7 @@ type link struct {
 	notify func(message []byte) unix.Errno
 	lock   func(ino uint64, who fs.LockHolder, l fs.Lock) error // of the mirror
 	pause  func()                                               // returns when the mount is paused or has ended
+	shelve func(request []byte)                                 // may be nil; hears of a request that is postponed
 	fail   func()                                               // ends the mount, so that it is made again
 }
 
@@ -205,6 +206,9 @@ func (s *responder) answer(p, head, data []byte) {
 		s.mu.Lock()
 		s.waiters = append(s.waiters, slices.Clone(p))
 		s.mu.Unlock()
+		if s.link.shelve != nil {
+			s.link.shelve(p)
+		}
 	default:
 		s.link.reply(head[:min(n, len(head))], data[:max(n-len(head), 0)])
 	}
@@ -221,7 +225,11 @@ func (s *responder) suspend() {
 // park is the last step of a pause, when no request runs or comes any more.
 func (s *responder) park() (*ticket, error) {
 	r := s.raw
-	if err := r.life.Err(); err != nil {
+	// A paused mount may be unmounted, and nobody would hear of a later loss.
+	if err := syncWithin(r.life, "the mount", func() error { return r.f.Sync(r.life) }); err != nil {
+		return nil, err
+	}
+	if r.life.Err() != nil {
 		return nil, fmt.Errorf("requests or notices did not finish: %w", atoll.ErrTimeout)
 	}
 	if r.past != nil && r.past.hasLocks() {

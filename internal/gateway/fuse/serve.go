@@ -16,11 +16,19 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
+// A relay with the lease is pinged when a call takes pingAfter, and has pingWait to answer. So a
+// dead one loses the lease before recallMost is over.
+const (
+	pingAfter = time.Second
+	pingWait  = 7 * time.Second
+)
+
 // remote is the server's end of a relay's connection.
 type remote struct {
 	f        *fs.FS
 	o        Options
 	conn     net.Conn
+	hangUp   func()  // closes conn
 	guard    *screen // nil unless it is a guest
 	sending  sync.Mutex
 	requests sync.WaitGroup
@@ -57,17 +65,17 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 	if o.Guest != nil {
 		c.guard, limit = newScreen(), farMessage
 	}
-	hangUp := sync.OnceFunc(func() {
+	c.hangUp = sync.OnceFunc(func() {
 		_ = conn.Close()
 		if c.guard != nil {
 			close(c.guard.ended)
 		}
 	})
 	defer close(c.over)
-	defer context.AfterFunc(ctx, hangUp)()
-	c.helpers.Go(func() { c.awaitPause(hangUp) })
+	defer context.AfterFunc(ctx, c.hangUp)()
+	c.helpers.Go(c.awaitPause)
 	err := pass(conn, limit, c.deliver)
-	hangUp()
+	c.hangUp()
 	close(c.ended)
 	if c.responder != nil {
 		c.responder.cancel() // or a request that waits for a lock would keep the mount
@@ -213,6 +221,11 @@ func (c *remote) link() link {
 			_ = c.send(message, nil) // as above
 			return 0
 		},
+		shelve: func(request []byte) {
+			if c.guard != nil { // its slot is needed to read on
+				c.guard.answered(request)
+			}
+		},
 		lock: c.lock,
 		pause: func() {
 			c.pause()
@@ -242,22 +255,33 @@ func (c *remote) send(head, data []byte) error {
 // call has the relay do something and returns the outcome. A relay that does not answer loses its
 // connection, and with it the lease.
 func (c *remote) call(m controlMessage) unix.Errno {
+	limit := time.AfterFunc(farStall, c.hangUp)
+	defer limit.Stop()
+	for result := c.beginCall(m); ; {
+		select {
+		case errno := <-result:
+			return errno
+		case <-c.ended:
+			return unix.ENOTCONN
+		case <-time.After(pingAfter): // the kernel is slow, or the machine is gone
+		}
+		select {
+		case <-c.beginCall(controlMessage{Kind: kindPing}):
+		case <-c.ended:
+		case <-time.After(pingWait):
+			c.hangUp()
+		}
+	}
+}
+
+func (c *remote) beginCall(m controlMessage) <-chan unix.Errno {
 	result := make(chan unix.Errno, 1)
 	c.mu.Lock()
 	c.lastCall++
 	m.Call, c.calls[c.lastCall] = c.lastCall, result
 	c.mu.Unlock()
-	if c.send(m.reply(), nil) != nil {
-		return unix.ENOTCONN
-	}
-	select {
-	case errno := <-result:
-		return errno
-	case <-c.ended:
-	case <-time.After(farStall):
-		_ = c.conn.Close()
-	}
-	return unix.ENOTCONN
+	_ = c.send(m.reply(), nil) // which has ended the connection then
+	return result
 }
 
 // lock is mirror.lock at the relay.
@@ -277,15 +301,15 @@ func (c *remote) lock(ino uint64, who fs.LockHolder, l fs.Lock) error {
 }
 
 // awaitPause pauses the mount when somebody asks for that, and then ends the connection.
-func (c *remote) awaitPause(hangUp func()) {
+func (c *remote) awaitPause() {
 	select {
 	case <-c.pausing:
 	case <-c.o.Leaving:
 	case <-c.ended:
 		return
 	}
-	defer hangUp()
-	defer time.AfterFunc(pauseWait, hangUp).Stop()
+	defer c.hangUp()
+	defer time.AfterFunc(pauseWait, c.hangUp).Stop()
 	c.beginning.Lock()
 	ready := c.ready.Load()
 	c.beginning.Unlock()

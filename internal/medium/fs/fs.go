@@ -69,6 +69,8 @@ type FS struct {
 	index *index
 	table int64 // bytes of its memtables
 
+	opened time.Time
+
 	giveTable func() // gives their memory back
 
 	gate  sync.RWMutex // held for reading by whatever changes something
@@ -112,7 +114,7 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 		o.Memory = NewMemory(384 << 20)
 		defer o.Memory.Close() // the index keeps a reference
 	}
-	f := &FS{vol: vol, opts: o, log: o.Log}
+	f := &FS{vol: vol, opts: o, log: o.Log, opened: time.Now()}
 	f.takeMemory()
 	ix, err := openIndex(ctx, vol, o, f.table)
 	if err != nil {

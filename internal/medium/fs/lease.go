@@ -15,9 +15,7 @@ func (c *Client) Lease(recall func()) bool {
 		c.recall = recall
 	} else {
 		s.recall.Store(&recall)
-		c.f.evict(func(o *Client) bool {
-			return o.HasLease() && (s.place != "" && s.place == o.session.place || time.Since(o.session.parked) > lockGrace)
-		})
+		c.f.evict(func(o *Client) bool { return o.HasLease() && s.place != "" && s.place == o.session.place })
 	}
 	return c.f.opts.ReadOnly || c.f.clients.lessee.CompareAndSwap(nil, c)
 }

@@ -21,12 +21,13 @@ const (
 	// MaxPause is how long a mount waits to resume its session. The file system keeps the
 	// session twice as long, because the clocks of servers may differ.
 	MaxPause = 2 * time.Minute
-	// lockGrace is how long a parked session may keep others from a lock or the lease.
+	// lockGrace is how long a parked session may keep others from a lock, while the file system is open.
 	lockGrace = 30 * time.Second
 	// maxMissed bounds the changes, and the unlocks, that wait for one session.
 	maxMissed = 1 << 16
-	// maxParked bounds the parked sessions.
-	maxParked = 256
+	// maxParked bounds the parked sessions without an owner, and maxOwnerParked those of each owner.
+	maxParked      = 256
+	maxOwnerParked = 16
 )
 
 // ErrNoSession is returned for a session that has expired, was given up for others' sake, or
@@ -38,7 +39,7 @@ var errSuspended = fmt.Errorf("the mount with the lease is paused: %w", atoll.Er
 
 // SessionOptions let a client park.
 type SessionOptions struct {
-	// Owner must be the same when the session is resumed.
+	// Owner is empty for an administrator. It must be the same when the session is resumed.
 	Owner string
 	// Place, unless empty, names the mount point. A new mount there takes the lease from a
 	// parked one at once.
@@ -184,10 +185,11 @@ func (c *Client) Suspend() {
 // needs. After an error, close the client.
 func (c *Client) Park(untold []Change) (id uint64, err error) {
 	f, s := c.f, c.session
-	if err := f.enter(); err != nil {
-		return 0, err
-	}
+	f.users.Add(1) // not enter, which may wait for the medium's lease
 	defer f.exit()
+	if f.closed.Load() {
+		return 0, fmt.Errorf("park a mount: %w", atoll.ErrClosed)
+	}
 	if f.opts.ReadOnly {
 		return c.parkVersion()
 	}
@@ -196,8 +198,9 @@ func (c *Client) Park(untold []Change) (id uint64, err error) {
 	}
 	f.locks.mu.Lock()
 	defer f.locks.mu.Unlock()
-	if len(f.parked()) >= maxParked {
-		return 0, fmt.Errorf("%d mounts are paused already: %w", maxParked, atoll.ErrBusy)
+	same := len(slices.DeleteFunc(f.parked(), func(o *Client) bool { return o.session.owner != s.owner }))
+	if same >= maxParked || s.owner != "" && same >= maxOwnerParked {
+		return 0, fmt.Errorf("%d mounts are paused already: %w", same, atoll.ErrBusy)
 	}
 	s.parked, s.wanted, s.pause = time.Now(), false, nil
 	return c.id, nil
@@ -339,7 +342,7 @@ func (f *FS) expireSessions(now time.Time) {
 	f.evict(func(c *Client) bool {
 		s := c.session
 		age := now.Sub(s.parked).Abs()
-		return age > 2*MaxPause || s.wanted && age > lockGrace || s.overflow.Load()
+		return age > 2*MaxPause || s.wanted && min(age, now.Sub(f.opened)) > lockGrace || s.overflow.Load()
 	})
 }
 

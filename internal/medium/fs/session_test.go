@@ -182,6 +182,46 @@ func TestParkedSessionGivesWay(t *testing.T) {
 	}
 }
 
+// The time when the file system was closed does not count: nobody could resume then.
+func TestGraceBeginsAtOpen(t *testing.T) {
+	r, o := newReopened(t), mountOptions(new([]Lock))
+	c := r.Attach(o)
+	c.Lease(func() {})
+	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
+	id := park(t, c)
+	r.locks.mu.Lock()
+	c.session.parked = time.Now().Add(-2 * lockGrace)
+	r.locks.mu.Unlock()
+	r.reopen(Options{Medium: 7, Epoch: 2})
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	other := r.Attach(o)
+	if other.Lease(func() {}) || other.Lock(ended, Root, wholeFile, nil) == nil {
+		t.Error("a new mount has the lease or the lock")
+	}
+	r.expireSessions(r.opened.Add(lockGrace))
+	_, _, err := r.Resume(id, o, nil)
+	no(t, err)
+}
+
+// A user's sessions are few, and take no room from an administrator's.
+func TestUserSessionsAreLimited(t *testing.T) {
+	r, o := newReopened(t), mountOptions(new([]Lock))
+	user := o
+	user.Session = &SessionOptions{Owner: "user a"}
+	for i := range maxOwnerParked + 1 {
+		c := r.Attach(user)
+		c.Suspend()
+		if _, err := c.Park(nil); (err == nil) != (i < maxOwnerParked) {
+			t.Fatalf("session %d: %v", i, err)
+		}
+	}
+	id := park(t, r.Attach(o))
+	if kept := r.snapshotWithin(45).list; len(kept) != 1 || kept[0].id != id {
+		t.Errorf("kept %+v", kept)
+	}
+}
+
 func sampleSessions() storedSessions {
 	lock := missedUnlock{9, 1 << 63, Lock{Owner: 3, File: 4, From: 5, To: math.MaxInt64, Kind: WriteLock, Flock: true, PID: 6}}
 	return storedSessions{medium: 7, epoch: 300, temps: []uint64{12}, list: []storedSession{{

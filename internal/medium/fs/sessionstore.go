@@ -18,7 +18,7 @@ import (
 const (
 	sessionsMagic   = "atollmnt"
 	sessionsVersion = 1
-	// maxSessionsBytes bounds the record. A held inode takes about two bytes.
+	// maxSessionsBytes bounds the sessions in the record. A held inode takes about two bytes.
 	maxSessionsBytes = 16 << 20
 )
 
@@ -203,6 +203,21 @@ func (f *FS) snapshotSessions() storedSessions {
 	return r
 }
 
+// snapshotWithin gives up sessions until the others fit into a size: those of users first, and
+// large ones before small ones.
+func (f *FS) snapshotWithin(size int) storedSessions {
+	for {
+		r := f.snapshotSessions()
+		if len(r.list) == 0 || len(r.encode()) <= size {
+			return r
+		}
+		worst := slices.MaxFunc(r.list, func(a, b storedSession) int {
+			return cmp.Or(cmp.Compare(bit(a.owner != ""), bit(b.owner != "")), cmp.Compare(len(a.holds), len(b.holds)))
+		})
+		f.evict(func(c *Client) bool { return c.id == worst.id })
+	}
+}
+
 func (c *Client) sortedHolds() (list []storedHold) {
 	for i := range c.holds {
 		s := &c.holds[i]
@@ -218,7 +233,7 @@ func (c *Client) sortedHolds() (list []storedHold) {
 
 // saveSessions stores the parked sessions, if there is room. All else is in the index already.
 func (f *FS) saveSessions() error {
-	r := f.snapshotSessions()
+	r := f.snapshotWithin(maxSessionsBytes)
 	if len(r.list) == 0 || r.epoch == 0 {
 		return nil
 	}
@@ -234,10 +249,6 @@ func (f *FS) saveSessions() error {
 		}
 		return nil
 	})
-	record := r.encode()
-	if err == nil && len(record) > maxSessionsBytes {
-		err = fmt.Errorf("they take %d bytes, more than %d: %w", len(record), maxSessionsBytes, atoll.ErrTooLarge)
-	}
 	if err == nil {
 		err = f.index.prepare()
 	}
@@ -246,7 +257,7 @@ func (f *FS) saveSessions() error {
 		return nil
 	}
 	b := f.index.batch()
-	b.set([]byte{keySessions}, record)
+	b.set([]byte{keySessions}, r.encode())
 	if err := b.commit(); err != nil {
 		return err
 	}
