@@ -28,7 +28,7 @@ def enter_namespace(source: str, target: str) -> None:
     ):
         raise OSError(ctypes.get_errno(), "enter a mount namespace")
     with open("/proc/self/mountinfo") as table:
-        for line in table.readlines():
+        for line in table.read().splitlines():  # all at once, for it changes
             place, device = line.split()[4], line.split(" - ")[1]
             if place not in ("/", target) and (device.startswith("fuse") or "/dev/loop" in device):
                 libc.umount2(place.encode(), MNT_DETACH)
@@ -48,7 +48,7 @@ class Worker(threading.Thread):
                 self.step(self.steps)
                 self.steps += 1
                 time.sleep(0.001)
-        except Exception as error:
+        except (OSError, AssertionError, sqlite3.Error) as error:
             print(self.step.__name__, repr(error), flush=True)
             os._exit(1)
 
