@@ -106,8 +106,11 @@ func (c *redisClient) close() { _ = c.conn.Close() }
 
 // redisSessionCommands do not use the selected database.
 var redisSessionCommands = strings.Fields(`acl auth bgsave client command config discard echo exec flushall hello
-	info lastsave latency lolwut multi ping psubscribe publish pubsub punsubscribe quit reset save script select
-	shutdown slowlog spublish ssubscribe subscribe sunsubscribe time unsubscribe unwatch wait`)
+	info lastsave latency lolwut multi ping psubscribe publish pubsub punsubscribe quit replconf reset save script
+	select shutdown slowlog spublish ssubscribe subscribe sunsubscribe time unsubscribe unwatch wait`)
+
+// redisTransferCommands use the selected database, although COMMAND gives them no such flag.
+var redisTransferCommands = strings.Fields(`migrate replicaof role slaveof sync`)
 
 // operations has each command that COMMAND lists, on the selected medium, and the other ways
 // to name a database. A client that has not logged in may not run any but those for that.
@@ -137,7 +140,7 @@ func (redisDriver) operations(t *testing.T, at target) (all []operation) {
 		switch name := command.args[0]; {
 		case at.user.name == "" && !slices.Contains([]string{"auth", "hello", "quit", "reset"}, name):
 			add(false, command.args)
-		case command.usesDatabase:
+		case command.usesDatabase || slices.Contains(redisTransferCommands, name):
 			add(false, choose, command.args)
 		case !slices.Contains(redisSessionCommands, name):
 			t.Errorf("command %s neither reads nor writes: check what it can reach, and add it to redisSessionCommands", name)
