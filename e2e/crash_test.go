@@ -225,6 +225,10 @@ func filesystemCrash(t *testing.T, kind string) {
 			}
 		}
 		unmount(t, m.dir)
+		eventually(t, "no other test's mount namespace has the device", func() bool {
+			f, err := os.OpenFile(m.at.Device, os.O_RDONLY|os.O_EXCL, 0)
+			return err == nil && f.Close() == nil
+		})
 		fsck(t, kind, m.at.Device)
 		run(t, "mount", m.at.Device, m.dir)
 		for _, f := range glob(t, m.dir, "file*") {
