@@ -50,14 +50,14 @@ func (s *Frontend) Addr() string { return s.redisAddr }
 
 // Close implements frontend.Frontend.
 func (s *Frontend) Close() error {
-	s.transfers.end()
+	s.Drain()
 	return s.gateway.Close()
 }
 
 // Drain implements frontend.Drainer. Imports, exports, followers and long scripts would keep their databases here.
 func (s *Frontend) Drain() {
+	s.gateway.Drain() // first: an export may be waiting for a script
 	s.transfers.end()
-	s.gateway.Drain()
 }
 
 // Start opens the door for clients of Redis, and serves what the doors of others

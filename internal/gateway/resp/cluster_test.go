@@ -310,7 +310,7 @@ func TestPrimaryDies(t *testing.T) {
 	worker.hears("[jobs one]")
 
 	for _, command := range [][]string{{"INCR", "n"}, {"EVAL", "return redis.call('incr', KEYS[1])", "1", "n"},
-		{"XREADGROUP", "GROUP", "block", "me", "STREAMS", "n", ">"}} {
+		{"EVAL_RO", "return redis.call('publish', ARGV[1], 1)", "0", "n"}, {"XREADGROUP", "GROUP", "block", "me", "STREAMS", "n", ">"}} {
 		c.dyingPrimary("n")
 		writer := c.dial(1, "alice")
 		writer.send(command...)

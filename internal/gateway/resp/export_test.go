@@ -6,6 +6,8 @@ import (
 	"github.com/atollstore/atoll/internal/budget"
 )
 
+func init() { confirmPatience = time.Minute }
+
 // Idle does what the server would if nothing happened for long.
 func (s *Server) Idle() {
 	done := make(chan struct{})

@@ -183,7 +183,7 @@ func (c *conn) forward(cmd *command, a [][]byte) {
 		return
 	}
 	f.add(c.withScript(cmd, a))
-	if cmd.flags&(read|write) != read && !cmd.waits(a) {
+	if (cmd.flags&(read|write) != read || runsLua(cmd)) && !cmd.waits(a) { // any script may publish
 		f.unsafe = len(f.starts)
 	}
 	f.blocking = f.blocking || cmd.flags&blocking != 0

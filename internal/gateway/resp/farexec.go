@@ -88,6 +88,7 @@ func (c *conn) finishMixed(m *multi, reply []byte) {
 			q.cmd.run(c, nil, q.a)
 		}
 	}
+	c.l.leaveBeside() // INFO takes turns
 	if c.dbName != name {
 		c.leaveFar()
 	}

@@ -17,13 +17,12 @@ import (
 // of one user have subscribed to here. The other server treats it as any subscriber, so its
 // messages are in order and tell only of durable changes. relay.go has the loop's side.
 
-const (
-	// confirmPatience is how long a subscription waits for another server to confirm it. A server
-	// that stalls loses its lease, and with it the link, sooner.
-	confirmPatience = 5 * time.Second
-	// linkPauseMax is the longest pause between tries to connect.
-	linkPauseMax = time.Second
-)
+// confirmPatience is how long a subscription waits for another server to confirm it. A server that
+// stalls loses its lease, and with it the link, sooner. Tests change it.
+var confirmPatience = 5 * time.Second
+
+// linkPauseMax is the longest pause between tries to connect.
+const linkPauseMax = time.Second
 
 // topic is what a client can subscribe to.
 type topic struct {

@@ -322,20 +322,23 @@ const msgNotBusy = "NOTBUSY No scripts in execution right now."
 // kill stops a script that the client may stop: that of the selected database if there is one.
 // It needs no turn, and asks the database's primary if that is another server.
 func (c *conn) kill(cmd *command, a [][]byte) {
-	var found *job
-	for _, j := range c.l.jobs.paused {
-		selected := j.c.user == c.user && j.c.dbName == c.dbName
-		if selected || found == nil && c.far == nil && (j.c.user == c.user || c.admin) {
-			found = j
+	paused := c.l.jobs.paused
+	at := slices.IndexFunc(paused, func(j *job) bool { return j.c.user == c.user && j.c.dbName == c.dbName })
+	if at < 0 {
+		if c.far != nil {
+			c.forward(cmd, a)
+			return
 		}
+		if !c.use(read, func() { c.kill(cmd, a) }, a) { // it may yet have a remote primary
+			return
+		}
+		at = slices.IndexFunc(paused, func(j *job) bool { return j.c.user == c.user || c.admin })
 	}
-	switch {
-	case found == nil && c.far != nil:
-		c.forward(cmd, a)
-	case found == nil:
-		if c.use(read, func() { c.kill(cmd, a) }, a) {
-			c.fail(msgNotBusy)
-		}
+	if at < 0 {
+		c.fail(msgNotBusy)
+		return
+	}
+	switch found := paused[at]; {
 	case found.script.function && cmd.name == "script":
 		c.fail("BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.")
 	case !found.script.function && cmd.name == "function":
