@@ -7,6 +7,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/stream"
 )
 
 // Room is what space there is for the next segments of a medium, in bytes of one copy.
@@ -106,6 +107,30 @@ func (m *Medium) Unfilled(lane catalog.Lane) (left int64) {
 		}
 	}
 	return left
+}
+
+// Filled returns what the segments take on disks, one copy, without what the open ones
+// have left. Stats' Taken less Unfilled is no substitute: a segment may open between the two.
+func (m *Medium) Filled() (sum int64) {
+	var tails [len(m.lanes)]stream.Tail
+	for lane := range tails {
+		if w := m.lanes[lane].w.Load(); w != nil {
+			tails[lane], _ = w.Tail()
+		}
+	}
+	usual := m.usual()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.table.each(func(o atoll.Ordinal, s *slot) {
+		switch st, lane, _ := s.get(); {
+		case st == stateGone, st == stateVirtual && m.table.removed(o):
+		case st != stateOpen || o < tails[lane].Ordinal:
+			sum += s.taken(usual).Bytes()
+		case o == tails[lane].Ordinal:
+			sum += tails[lane].Block.Bytes()
+		}
+	})
+	return sum
 }
 
 // coming returns what segments take that nodes are about to remove. What a node

@@ -28,7 +28,7 @@ func (v *Volume) Repack(ctx context.Context, m *medium.Medium) error {
 		return err
 	}
 	st, mapped := v.store.State(), v.mappedPages()
-	written := m.Stats().Taken - m.Unfilled(catalog.Hot) - m.Unfilled(catalog.Bulk)
+	written := m.Filled()
 	if len(st.Versions)+len(st.Ancestors) > 0 || mapped > 4*repackPages || written <= repackOverhead*atoll.BlockSize {
 		return nil
 	}
