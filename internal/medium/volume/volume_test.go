@@ -621,10 +621,13 @@ func TestRoomInOrder(t *testing.T) {
 			defer mu.Unlock()
 			return len(order)
 		}
-		for got() < 8 {
+		for before := 0; before < 8; before = got() {
 			time.Sleep(10 * time.Millisecond)
 			s.ack(1)
 			synctest.Wait()
+			mu.Lock()
+			slices.Sort(order[max(before, 1):]) // who gets room from one entry returns in any order
+			mu.Unlock()
 		}
 		wg.Wait()
 		if want := []int{2, 0, 1, 3, 4, 5, 6, 7}; !slices.Equal(order, want) {
