@@ -74,3 +74,6 @@ func (s *Server) PausedJobs() int {
 
 // Sealed returns a payload of our own format with its checksum.
 func Sealed(body string) string { return string(sealed([]byte(body))) }
+
+// StopPatiently lets Close wait for the commands under way however slow the machine is.
+func (s *Server) StopPatiently() { s.l.post(func() { s.l.stopPatience = time.Hour }) }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"math/rand/v2"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,9 +23,10 @@ import (
 // has failed, as servers do.
 type scarceDB struct {
 	*fstest.Scarce
-	addr string
-	mu   sync.Mutex
-	db   *db.DB
+	addr   string
+	server *resp.Server
+	mu     sync.Mutex
+	db     *db.DB
 	// pause, if set, is called once, after the next write.
 	pause atomic.Pointer[func()]
 }
@@ -40,7 +42,7 @@ func (s *scarceDB) Append(ctx context.Context, lane catalog.Lane, e volume.Entry
 
 func startScarce(t *testing.T) *scarceDB { return startScarceOn(t, mediumtest.NewCluster(t, 3)) }
 
-func startScarceOn(t *testing.T, c *mediumtest.Cluster) *scarceDB {
+func startScarceOn(t *testing.T, c *mediumtest.Cluster, peers ...net.Listener) *scarceDB {
 	o := c.Owner("a")
 	s := &scarceDB{Scarce: &fstest.Scarce{Store: volume.OnMedium(o.Open(o.Create("db", 1024).ID))}}
 	vol, err := volume.Open(t.Context(), s, volume.Options{})
@@ -49,7 +51,7 @@ func startScarceOn(t *testing.T, c *mediumtest.Cluster) *scarceDB {
 	}
 	o.Defer(vol.Abort)
 	o.Defer(func() { s.current().Abort() })
-	s.addr, _ = start(t, resp.Options{Open: func(ctx context.Context, _, _ string, _ bool) (_ resp.Database, err error) {
+	addr, shelf := start(t, resp.Options{Open: func(ctx context.Context, _, _ string, _ bool) (_ resp.Database, err error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.db != nil && s.db.Err() != nil {
@@ -59,7 +61,8 @@ func startScarceOn(t *testing.T, c *mediumtest.Cluster) *scarceDB {
 			s.db, err = db.Open(ctx, vol, db.Options{})
 		}
 		return resp.Database{DB: s.db, Writer: true}, err
-	}})
+	}}, peers...)
+	s.addr, s.server = addr, shelf.server
 	return s
 }
 

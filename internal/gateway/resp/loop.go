@@ -63,8 +63,11 @@ type loop struct {
 	timer   *time.Timer
 	reaper  *time.Timer
 	now     time.Time // when the round began
-	stop    bool
 	wg      sync.WaitGroup
+
+	stop         bool // see beginStop
+	stopPatience time.Duration
+	stopTimer    *time.Timer
 }
 
 // round is what happened since the last replies left.
@@ -118,7 +121,7 @@ func newLoop(s *Server) (*loop, error) {
 		return nil, fmt.Errorf("eventfd: %w", err)
 	}
 	l := &loop{s: s, epoll: ep, wake: wake, buf: make([]byte, readSize), conns: make(map[int]*conn),
-		round: &round{}, blocked: make(map[*db.DB]*waiting), reads: make(chan func())}
+		round: &round{}, blocked: make(map[*db.DB]*waiting), reads: make(chan func()), stopPatience: stopPatience}
 	l.jobs.tick.Store(true)
 	l.timer = time.AfterFunc(time.Hour, l.part)
 	l.reaper = time.AfterFunc(idleAfter/2, l.reap)
@@ -167,7 +170,7 @@ func (l *loop) lead() {
 		if !l.finish() {
 			return
 		}
-		if l.stop {
+		if l.mayEnd() {
 			l.end()
 			return
 		}

@@ -199,7 +199,7 @@ func (s *Server) Close() error {
 	s.mu.Unlock()
 	s.Drain()
 	s.endRunning()
-	s.l.post(func() { s.l.stop = true })
+	s.l.post(s.l.beginStop)
 	s.l.wg.Wait()
 	s.wg.Wait()
 	return s.empty.Close(context.Background())
@@ -237,6 +237,10 @@ func (s *Server) add(nc net.Conn, peer net.Conn, g *guest) error {
 func (l *loop) add(c *conn, full bool) {
 	l.conns[c.fd] = c
 	c.limits()
+	if l.stop {
+		c.close()
+		return
+	}
 	if full && !l.dropAnonymous(c) {
 		c.fail("ERR max number of clients reached")
 		c.leave()
@@ -336,7 +340,7 @@ func (s *Server) serveTLS(tc *tls.Conn, relayed bool) {
 			return
 		}
 		// A peer that reads nothing must not hold up Close.
-		defer context.AfterFunc(s.running, func() { _ = tc.SetWriteDeadline(time.Now().Add(time.Second)) })()
+		defer context.AfterFunc(s.running, func() { _ = tc.SetWriteDeadline(time.Now().Add(stopPatience + time.Second)) })()
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			io.Copy(outer, in)
