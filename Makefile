@@ -57,7 +57,7 @@ chaos-devices: packages ## the same for ext4 and XFS on attached volumes, with r
 suites: build     ## pjdfstest, xfstests, LTP, PostgreSQL and a build by Go on a mount, from the folder ATOLL_SUITES (needs root)
 	@bash scripts/suites.sh
 
-suites-redis:     ## Redis's own tests, from Debian's source package or the folder ATOLL_REDIS_SOURCE
+suites-redis:     ## Redis's own tests (Debian's source package or the folder ATOLL_REDIS_SOURCE), and real job queues
 	@GO=$(GO) bash scripts/suites-redis.sh
 
 lint:             ## linters and type checkers, on the files added since the release

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs the test suite of Redis 7.0.15 against the door for Redis; arguments are for go test.
+# Runs the test suite of Redis 7.0.15 against the door for Redis, and then real job queues against
+# three servers; arguments are for go test.
 # ATOLL_REDIS_SOURCE names a folder with that source. Without it Debian 12's source package is
 # fetched into a temporary one, which needs no root and leaves apt's own lists as they are.
 set -euo pipefail
@@ -7,6 +8,10 @@ cd "$(dirname "$0")/.."
 for program in tclsh redis-cli redis-benchmark; do
   command -v $program >/dev/null || { echo "$program is missing: apt-get install tcl redis-tools" >&2; exit 1; }
 done
+if ! { /usr/bin/python3 -c 'import celery, rq' && ruby -e 'require "sidekiq"' && command -v npm; } >/dev/null 2>&1; then
+  echo "job queues are missing: apt-get install python3-celery python3-rq python3-redis ruby-sidekiq npm" >&2
+  exit 1
+fi
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 fetch() (
@@ -30,3 +35,7 @@ fi
 mkdir -p "$dir/redis/src"
 ln -s "$(command -v redis-cli)" "$(command -v redis-benchmark)" "$dir/redis/src"
 ATOLL_REDIS_SOURCE=$dir/redis "${GO:-go}" test ./internal/gateway/resp -count=1 -timeout 30m -v -run TestRedisSuite "$@"
+
+timeout 600 npm install --silent --no-save --ignore-scripts --prefix "$dir/node" \
+  bullmq@5 bottleneck@2 ioredis@5 socket.io@4 socket.io-client@4 @socket.io/redis-adapter@8
+ATOLL_NODE_MODULES=$dir/node/node_modules "${GO:-go}" test ./e2e -count=1 -timeout 30m -v -run TestRedisApplications "$@"
