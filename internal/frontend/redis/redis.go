@@ -77,6 +77,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	if s.gateway, err = resp.New(o); err != nil {
 		return err
 	}
+	env.Registry.MustRegister(s.gateway.Collector())
 	s.transfers.life, s.transfers.cancel = context.WithCancel(context.Background())
 	env.Route(api.Mount{Path: dbtransfer.Path, Known: http.HandlerFunc(s.serveTransfer)})
 	env.Media.OnWanted(s.gateway.ReleaseUnused)

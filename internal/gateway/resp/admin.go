@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"runtime"
 	"sort"
 	"strconv"
 	"strings"
@@ -15,8 +13,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-func serverCommands() []command {
-	return []command{
+func serverCommands() []commandRow {
+	return []commandRow{
 		{"ping", -1, listener, 0, 0, 0, (*conn).ping},
 		{"echo", 2, 0, 0, 0, 0, (*conn).echo},
 		{"quit", -1, anyone | now | listener, 0, 0, 0, (*conn).quit},
@@ -88,7 +86,7 @@ func (c *conn) reset(_ *db.Tx, _ [][]byte) {
 
 // logout makes the client who it is without a password.
 func (c *conn) logout() {
-	c.user, c.known, c.admin = "default", false, false
+	c.user, c.known, c.admin, c.userStats = "default", false, false, nil
 	if o := &c.l.s.o; o.Login == nil {
 		c.user, c.known, c.admin = o.Trusted, true, true
 	}
@@ -147,7 +145,7 @@ func (c *conn) login(user, password []byte, then func()) {
 			if c.user != who.Name {
 				c.unsubscribe()
 			}
-			c.user, c.admin, c.known, c.db = who.Name, who.Admin, true, nil
+			c.user, c.admin, c.known, c.db, c.userStats = who.Name, who.Admin, true, nil, nil
 			c.limits()
 			then()
 		}
@@ -585,10 +583,17 @@ func (c *conn) configure(_ *db.Tx, a [][]byte) {
 		}
 		c.ok()
 		c.awaitLinks(s.o.Trusted)
-	case (is(sub, "resetstat") || is(sub, "rewrite")) && len(a) == 2:
+	case is(sub, "resetstat") && len(a) == 2:
+		c.survey(func(*survey) { // so that what other servers have counted until now is left out too
+			c.running.calls-- // this one counts after the reset, as in Redis
+			s.resetStats(c.stats())
+			c.running.calls++
+			c.ok()
+		})
+	case is(sub, "rewrite") && len(a) == 2:
 		c.ok()
 	case is(sub, "help"):
-		c.help("CONFIG", "GET <pattern>", "SET <directive> <value>")
+		c.help("CONFIG", "GET <pattern>", "RESETSTAT", "SET <directive> <value>")
 	default:
 		c.subcommand(a)
 	}
@@ -689,11 +694,11 @@ func (c *conn) describe(_ *db.Tx, a [][]byte) {
 			c.text(name)
 		}
 	case is(a[1], "docs"):
-		c.mapping(0)
+		c.commandDocs(a[2:])
 	case is(a[1], "getkeys") && len(a) > 2:
 		c.getKeys(a[2:])
 	case is(a[1], "help"):
-		c.help("COMMAND", "(no subcommand)", "COUNT", "GETKEYS <full-command>", "INFO [<command-name> ...]", "LIST")
+		c.help("COMMAND", "(no subcommand)", "COUNT", "DOCS [<command-name> ...]", "GETKEYS <full-command>", "INFO [<command-name> ...]", "LIST")
 	default:
 		c.subcommand(a)
 	}
@@ -777,49 +782,6 @@ func (c *conn) commandInfo(cmd *command) {
 	}
 }
 
-func (c *conn) info(_ *db.Tx, a [][]byte) {
-	s := c.l.s
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	blocked := 0
-	for _, o := range c.l.conns {
-		if o.wait != nil {
-			blocked++
-		}
-	}
-	up := time.Since(s.started)
-	sections := []struct{ name, text string }{
-		{"server", fmt.Sprintf("redis_version:%s\r\natoll_version:%s\r\nredis_mode:standalone\r\nos:%s %s\r\narch_bits:64\r\nprocess_id:%d\r\nuptime_in_seconds:%s\r\nuptime_in_days:%d\r\n",
-			redisVersion, s.o.Version, runtime.GOOS, runtime.GOARCH, os.Getpid(), seconds(up), int(up.Hours()/24))},
-		{"clients", fmt.Sprintf("connected_clients:%d\r\nmaxclients:%d\r\nblocked_clients:%d\r\ntracking_clients:0\r\n", s.count.Load(), s.o.MaxClients, blocked)},
-		{"memory", fmt.Sprintf("used_memory:%d\r\nused_memory_human:%.2fM\r\nused_memory_rss:%d\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n", m.HeapAlloc, float64(m.HeapAlloc)/(1<<20), m.Sys)},
-		{"persistence", "loading:0\r\nasync_loading:0\r\nrdb_changes_since_last_save:" + strconv.FormatUint(c.changes(), 10) + "\r\nrdb_bgsave_in_progress:0\r\nrdb_last_bgsave_status:ok\r\naof_enabled:1\r\naof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0\r\naof_last_write_status:ok\r\n"},
-		{"stats", fmt.Sprintf("total_connections_received:%d\r\ntotal_commands_processed:%d\r\npubsub_channels:%d\r\npubsub_patterns:%d\r\n", s.total.Load(), s.done, len(s.hub(c.user).channels), len(s.hub(c.user).patterns))},
-		{"replication", c.replicationInfo()},
-		{"cluster", "cluster_enabled:0\r\n"},
-		{"keyspace", c.keyspaceInfo()},
-	}
-	var b strings.Builder
-	for _, sec := range sections {
-		want := len(a) == 1
-		for _, arg := range a[1:] {
-			want = want || is(arg, sec.name) || is(arg, "all") || is(arg, "default") || is(arg, "everything")
-		}
-		if want {
-			if b.Len() > 0 {
-				b.WriteString("\r\n")
-			}
-			b.WriteString("# " + strings.ToUpper(sec.name[:1]) + sec.name[1:] + "\r\n" + sec.text)
-		}
-	}
-	if c.proto == 3 {
-		c.head('=', b.Len()+4)
-		c.out = append(append(append(c.out, "txt:"...), b.String()...), "\r\n"...)
-		return
-	}
-	c.text(b.String())
-}
-
 // numberedTurn returns a turn of a numbered database for a look, nil if it is not open. In a
 // transaction it keeps the turns that there are, and is nil too if it would have to wait.
 func (c *conn) numberedTurn(number int) *db.Tx {
@@ -846,17 +808,6 @@ func (c *conn) changes() (n uint64) {
 		}
 	}
 	return n
-}
-
-// keyspaceInfo lists the numbered databases that are open and not empty.
-func (c *conn) keyspaceInfo() string {
-	var b strings.Builder
-	for i := range databases {
-		if tx := c.numberedTurn(i); tx != nil && tx.Keys(db.None) > 0 {
-			fmt.Fprintf(&b, "db%d:keys=%d,expires=0,avg_ttl=0\r\n", i, tx.Keys(db.None))
-		}
-	}
-	return b.String()
 }
 
 func (c *conn) time(_ *db.Tx, _ [][]byte) {

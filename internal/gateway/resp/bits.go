@@ -8,8 +8,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-func bitCommands() []command {
-	return []command{
+func bitCommands() []commandRow {
+	return []commandRow{
 		{"setbit", 4, write, 1, 1, 1, (*conn).setbit},
 		{"getbit", 3, read, 1, 1, 1, (*conn).getbit},
 		{"bitcount", -2, read, 1, 1, 1, (*conn).bitcount},

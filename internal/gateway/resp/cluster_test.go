@@ -23,6 +23,7 @@ type cluster struct {
 	t     *testing.T
 	tls   *tls.Config
 	addrs []string
+	first *shelf
 
 	mu      sync.Mutex
 	peers   map[string]*resp.Elsewhere
@@ -81,7 +82,10 @@ func (c *cluster) join() {
 		}
 	}
 	ln, peer := c.listen()
-	addr, _ := start(c.t, o, ln)
+	addr, s := start(c.t, o, ln)
+	if name == "0" {
+		c.first = s
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.addrs, c.peers[name] = append(c.addrs, addr), peer

@@ -24,13 +24,23 @@ const (
 	listener                   // allowed while subscribed
 	admin                      // has subcommands for administrators only (mayAdmin)
 	blocking
-	awaits  // changes by others, so the database has to be there
-	frees   // writes, but is not refused for lack of space
-	unsized // may write far more than its arguments
+	awaits      // changes by others, so the database has to be there
+	frees       // writes, but is not refused for lack of space
+	unsized     // may write far more than its arguments
+	looksUp     // its keys count as hits or misses
+	storesFirst // but not the first, which it writes
 )
 
 // command is a command of Redis.
 type command struct {
+	commandRow
+	id          int // numbers commands and subcommands
+	doc         commandDoc
+	subcommands []*command // only to be counted and explained
+}
+
+// commandRow is how a command is declared.
+type commandRow struct {
 	name              string
 	arity             int // arguments with the name; negative: at least
 	flags             flags
@@ -62,14 +72,13 @@ func (c *conn) run(a [][]byte) {
 	c.join()
 	c.nextDraft()
 	s := c.l.s
-	s.done++
-	c.failed, c.silent, c.admission = false, false, admission{}
+	c.failed, c.silent, c.admission, c.failures = false, false, admission{}, nil
 	cmd := s.find(a[0])
 	if cmd == nil {
 		c.refuse(unknown(s, a))
 		return
 	}
-	c.last = cmd.name
+	c.last, c.failures = cmd.name, &c.stats().here.commands[cmd.idFor(a)].rejected
 	switch {
 	case cmd.arity > 0 && len(a) != cmd.arity || len(a) < -cmd.arity:
 		c.refuse("ERR wrong number of arguments for '" + cmd.name + "' command")
@@ -120,7 +129,7 @@ func (c *conn) call(cmd *command, a [][]byte) {
 		return
 	}
 	if cmd.flags&(read|write) == 0 && (c.far == nil || !cmd.forwarded()) {
-		cmd.run(c, nil, a)
+		c.execute(cmd, nil, a)
 		return
 	}
 	if c.far != nil && c.multi != nil { // of those that are not queued
@@ -161,9 +170,9 @@ func (c *conn) call(cmd *command, a [][]byte) {
 		c.listen(tx, d)
 	}
 	if need == growsUnsized {
-		c.runIfFits(tx, func() { cmd.run(c, tx, a) })
+		c.runIfFits(tx, func() { c.execute(cmd, tx, a) })
 	} else {
-		cmd.run(c, tx, a)
+		c.execute(cmd, tx, a)
 	}
 	if c.l.at != nil && c.l.blocked[c.l.at] != nil {
 		c.l.serve(c.l.at)
@@ -216,6 +225,10 @@ func (s *Server) keep(user, name string, o opened) {
 	}
 	key := s.key(user, name)
 	if old := s.dbs[key]; old != nil {
+		if o.DB == s.empty && old.DB != s.empty && old.DB.Err() == nil { // it was created after the look
+			return
+		}
+		s.countExpired(key, old)
 		for _, c := range s.l.conns {
 			if c.db == old {
 				c.db = &o
@@ -274,6 +287,7 @@ func (s *Server) drop(key string, o *opened) {
 			c.db = nil
 		}
 	}
+	s.countExpired(key, o)
 	delete(s.dbs, key)
 	s.l.release(o)
 }
@@ -355,13 +369,12 @@ func (c *conn) goFar(create bool, again func(), fail func(error)) {
 // opening is a database that is being opened, for all who wait for it.
 type opening struct {
 	done chan struct{}
+	db   *db.DB
 	err  error
 }
 
-// await opens a database, or waits for whoever does that already, and then runs again
-// or fail in the loop.
-func (c *conn) await(name string, create bool, again func(), fail func(error)) {
-	s, user := c.l.s, c.user
+// startOpening begins to open a database, unless that is under way.
+func (s *Server) startOpening(user, name string, create bool) *opening {
 	key := s.key(user, name)
 	if create {
 		key += "\x00create"
@@ -370,16 +383,24 @@ func (c *conn) await(name string, create bool, again func(), fail func(error)) {
 	if o == nil {
 		o = &opening{done: make(chan struct{})}
 		s.opening[key] = o
-		c.l.wg.Go(func() {
+		s.l.wg.Go(func() {
 			defer close(o.done) // those who wait come after the post
 			d, err := s.open(user, name, create)
-			o.err = err
+			o.db, o.err, d.fresh = d.DB, err, false
 			if err == nil {
 				s.hand(user, name, d)
 			}
-			c.l.post(func() { delete(s.opening, key) })
+			s.l.post(func() { delete(s.opening, key) })
 		})
 	}
+	return o
+}
+
+// await opens a database, or waits for whoever does that already, and then runs again
+// or fail in the loop.
+func (c *conn) await(name string, create bool, again func(), fail func(error)) {
+	s, user := c.l.s, c.user
+	o := s.startOpening(user, name, create)
 	c.leaveFor(func() func() {
 		<-o.done
 		return func() {

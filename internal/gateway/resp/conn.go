@@ -82,6 +82,11 @@ type conn struct {
 	long    transfer
 	mem     memory
 
+	userStats *userStats    // see stats
+	running   *commandStats // of the last command that began
+	failures  *int64        // counts the request that runs if it fails; nil after its first error
+	rethrows  bool          // the error being sent was counted when a script's command failed
+
 	snapshotOnly bool // SYNC is to send no more than a snapshot
 }
 
@@ -178,12 +183,14 @@ func (c *conn) feed(data []byte) bool {
 		}
 		if err == errMore {
 			if len(data) > maxRequest {
+				c.failures = nil
 				c.fail("ERR Protocol error: request is too large")
 				c.leave()
 			}
 			break
 		}
 		if err != nil {
+			c.failures = nil
 			c.fail("ERR " + err.Error())
 			c.leave()
 			return false

@@ -300,7 +300,7 @@ func (c *conn) runMulti(p plan, changed *part) {
 			c.l.serve(c.l.at)
 		}
 		for _, q := range last {
-			q.cmd.run(c, nil, q.a)
+			c.execute(q.cmd, nil, q.a)
 		}
 	}
 	if slices.ContainsFunc(list, func(q queued) bool { return runsLua(q.cmd) }) {
@@ -365,5 +365,5 @@ func (c *conn) runQueued(p plan, changed *part, q queued) {
 		}
 	}
 	c.last = q.cmd.name
-	q.cmd.run(c, tx, q.a)
+	c.execute(q.cmd, tx, q.a)
 }

@@ -1,12 +1,13 @@
 package resp
 
 import (
+	"slices"
 	"time"
 
 	"github.com/atollstore/atoll/internal/budget"
 )
 
-func init() { confirmPatience = time.Minute }
+func init() { confirmPatience, infoPatience, scrapePatience = time.Minute, 2*time.Minute, time.Minute }
 
 // Idle does what the server would if nothing happened for long.
 func (s *Server) Idle() {
@@ -70,6 +71,32 @@ func (s *Server) PausedJobs() int {
 		return 0
 	}
 	return <-n
+}
+
+// Usage returns the fewest arguments that the documented syntax of each command allows, with its name.
+func Usage() map[string]int {
+	var least func(arg argument) int
+	least = func(arg argument) (n int) {
+		var parts []int
+		for _, part := range arg.parts {
+			parts = append(parts, least(part))
+			n += least(part)
+		}
+		switch {
+		case arg.optional:
+			return 0
+		case arg.kind == "oneof":
+			n = slices.Min(parts)
+		case arg.kind != "block" && arg.kind != "pure-token":
+			n = 1
+		}
+		return n + min(len(arg.token), 1)
+	}
+	all := map[string]int{}
+	eachCommandDoc(func(name string, doc commandDoc) {
+		all[name] = 1 + least(argument{kind: "block", parts: parseSyntax(doc.syntax)})
+	})
+	return all
 }
 
 // Sealed returns a payload of our own format with its checksum.

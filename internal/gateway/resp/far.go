@@ -71,14 +71,16 @@ type far struct {
 	writing sync.WaitGroup // for request, which may outlast a call of ask
 
 	request  []byte
-	starts   []int     // where each command begins in request; each leads to a reply
-	skip     int       // of the replies, those at the beginning that nobody wants
-	answered int       // commands whose replies were passed on while those of others are still to come
-	multi    *multi    // the transaction with which request begins, up to EXEC; nil if with none
-	watched  bool      // keys were watched for it there
-	mixed    bool      // it has commands that run here (farexec.go), and none follows it in request
-	unsafe   int       // the commands up to here include the last that must not run twice
-	scripts  []*script // whose text is in request
+	starts   []int        // where each command begins in request; each leads to a reply
+	ids      []int        // under which each is counted
+	failures []farFailure // that ask has met
+	skip     int          // of the replies, those at the beginning that nobody wants
+	answered int          // commands whose replies were passed on while those of others are still to come
+	multi    *multi       // the transaction with which request begins, up to EXEC; nil if with none
+	watched  bool         // keys were watched for it there
+	mixed    bool         // it has commands that run here (farexec.go), and none follows it in request
+	unsafe   int          // the commands up to here include the last that must not run twice
+	scripts  []*script    // whose text is in request
 	mute     bool
 	blocking bool // it may wait for other clients
 	watching bool // keys are watched there
@@ -183,6 +185,7 @@ func (c *conn) forward(cmd *command, a [][]byte) {
 		return
 	}
 	f.add(c.withScript(cmd, a))
+	f.countAs(cmd, a)
 	if (cmd.flags&(read|write) != read || runsLua(cmd)) && !cmd.waits(a) { // any script may publish
 		f.unsafe = len(f.starts)
 	}
@@ -204,9 +207,12 @@ func (c *conn) withScript(cmd *command, a [][]byte) [][]byte {
 }
 
 func (f *far) add(a [][]byte) {
-	f.starts = append(f.starts, len(f.request))
+	f.starts, f.ids = append(f.starts, len(f.request)), append(f.ids, uncounted)
 	f.request = appendRequest(f.request, a...)
 }
+
+// countAs has the last command counted when it is answered.
+func (f *far) countAs(cmd *command, a [][]byte) { f.ids[len(f.ids)-1] = cmd.idFor(a) }
 
 func appendRequest(p []byte, a ...[]byte) []byte {
 	p = append(strconv.AppendInt(append(p, '*'), int64(len(a)), 10), "\r\n"...)
@@ -234,8 +240,13 @@ func (c *conn) sendFar() {
 		if f.answered == 0 && f.over() { // nothing was sent
 			return func() { c.takeBack(f, 0) }
 		}
+		begun := time.Now()
 		out, done, more, err := f.ask()
+		took := time.Since(begun)
 		return func() {
+			if done > f.skip { // else a transaction has not run
+				c.countForwarded(f, f.answered, done, took)
+			}
 			f.answered = 0
 			from := len(c.out)
 			if f.mixed && done == len(f.starts) {
@@ -262,9 +273,9 @@ func (c *conn) sendFar() {
 				c.takeBack(f, done)
 			default:
 				f.request, f.starts, f.skip, f.blocking, f.multi = f.request[:0], f.starts[:0], 0, false, nil
-				f.mixed, f.unsafe, f.scripts = false, 0, nil
+				f.mixed, f.unsafe, f.scripts, f.ids = false, 0, nil, f.ids[:0]
 				if cap(f.request) > keptRequestBytes {
-					f.request, f.starts = nil, nil
+					f.request, f.starts, f.ids = nil, nil, nil
 				}
 			}
 		}
@@ -352,6 +363,9 @@ func (f *far) ask() (out []byte, done int, more bool, err error) {
 		if bytes.HasPrefix(out[from:], []byte("-"+movedOn)) {
 			_ = f.nc.Close()
 			return out[:n], i, false, nil
+		}
+		if out[from] == '-' {
+			f.failures = append(f.failures, farFailure{i, errorCode(string(out[from+1 : min(len(out), from+2+maxCodeBytes)]))})
 		}
 	}
 	return out, len(f.starts), false, nil

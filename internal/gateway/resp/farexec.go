@@ -58,6 +58,9 @@ func (c *conn) execFar() {
 	for _, q := range m.list {
 		if q.runsAtPrimary() {
 			f.add(c.withScript(q.cmd, q.a))
+			if !q.runsAtBoth() {
+				f.countAs(q.cmd, q.a)
+			}
 		}
 	}
 	f.skip, f.multi, f.watched = len(f.starts), m, f.watching
@@ -85,7 +88,7 @@ func (c *conn) finishMixed(m *multi, reply []byte) {
 		}
 		if q.runsAtGateway() {
 			c.out, c.last = c.out[:from], q.cmd.name
-			q.cmd.run(c, nil, q.a)
+			c.execute(q.cmd, nil, q.a)
 		}
 	}
 	c.l.leaveBeside() // INFO takes turns

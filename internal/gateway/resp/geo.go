@@ -9,8 +9,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-func geoCommands() []command {
-	return []command{
+func geoCommands() []commandRow {
+	return []commandRow{
 		{"geoadd", -5, write, 1, 1, 1, (*conn).geoadd},
 		{"geopos", -2, read, 1, 1, 1, (*conn).geopos},
 		{"geohash", -2, read, 1, 1, 1, (*conn).geohash},

@@ -4,8 +4,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-func hashCommands() []command {
-	return []command{
+func hashCommands() []commandRow {
+	return []commandRow{
 		{"hset", -4, write, 1, 1, 1, (*conn).hset},
 		{"hmset", -4, write, 1, 1, 1, (*conn).hset},
 		{"hsetnx", 4, write, 1, 1, 1, (*conn).hsetnx},

@@ -28,8 +28,8 @@ const (
 	msgWrongHLL = "INVALIDOBJ Corrupted HLL object detected"
 )
 
-func hllCommands() []command {
-	return []command{
+func hllCommands() []commandRow {
+	return []commandRow{
 		{"pfadd", -2, write, 1, 1, 1, (*conn).pfadd},
 		{"pfcount", -2, read, 1, -1, 1, (*conn).pfcount},
 		{"pfmerge", -2, write, 1, -1, 1, (*conn).pfmerge},

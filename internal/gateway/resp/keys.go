@@ -9,8 +9,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-func keyCommands() []command {
-	return []command{
+func keyCommands() []commandRow {
+	return []commandRow{
 		{"del", -2, write, 1, -1, 1, (*conn).del},
 		{"unlink", -2, write, 1, -1, 1, (*conn).del},
 		{"exists", -2, read, 1, -1, 1, (*conn).exists},

@@ -6,8 +6,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-func listCommands() []command {
-	return []command{
+func listCommands() []commandRow {
+	return []commandRow{
 		{"lpush", -3, write, 1, 1, 1, (*conn).lpush},
 		{"rpush", -3, write, 1, 1, 1, (*conn).lpush},
 		{"lpushx", -3, write, 1, 1, 1, (*conn).lpush},

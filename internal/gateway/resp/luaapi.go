@@ -158,6 +158,9 @@ func (m *machine) mayRun(s *lua.State) int {
 func (m *machine) call(s *lua.State) int {
 	v := m.command(s)
 	if t := v.AsTable(); t != nil && !t.Field("err").IsNil() {
+		if m.run.client.failed {
+			m.run.counted = t
+		}
 		s.Raise(v)
 	}
 	return s.Return(v)
@@ -213,6 +216,7 @@ func allowedInScripts(cmd *command) bool {
 // command runs the command that a script has called, and returns its reply.
 func (m *machine) command(s *lua.State) lua.Value {
 	r := &m.run
+	r.client.failed, r.client.failures = false, nil
 	a, problem := m.commandArgs(s)
 	if problem != "" {
 		return luaError(s, "ERR "+problem)
@@ -281,5 +285,5 @@ func (r *scriptRun) execute(cmd *command, a [][]byte) {
 			panic(p)
 		}
 	}()
-	cmd.run(r.client, r.tx, a)
+	r.client.execute(cmd, r.tx, a)
 }

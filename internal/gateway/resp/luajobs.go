@@ -278,7 +278,9 @@ func (l *loop) resumeJob() {
 		}
 	}()
 	defer j.c.survive()
-	if paused = !j.runSlice(laterSlice); paused {
+	begun, stats := time.Now(), j.c.running
+	paused = !j.runSlice(laterSlice)
+	if stats.time += time.Since(begun); paused {
 		j.setAside()
 		return
 	}

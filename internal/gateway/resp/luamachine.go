@@ -55,6 +55,7 @@ type scriptRun struct {
 	claim    budget.Claim
 	grew     bool                                    // it has run a command that needs space
 	began    bool                                    // something may have changed, so a lack of space takes all back
+	counted  *lua.Table                              // the last error that redis.call has raised for a command
 	fault    any                                     // what a command panicked with
 	records  struct{ before, estimate, charged int } // see countRecords
 }

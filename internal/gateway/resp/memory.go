@@ -152,6 +152,7 @@ func (c *conn) waited(err error, refused func(error)) {
 // still sends is dropped, since a reset would keep it from reading the reason.
 func (c *conn) refuseInput(err error) {
 	c.join()
+	c.failures = nil
 	c.fail("OOM " + err.Error())
 	c.parser, c.multi, c.mem.discard = parser{limit: c.parser.limit}, nil, true
 	c.endTransfers()

@@ -36,7 +36,10 @@ type migrant struct {
 // command that writes. The table's entry has no such flag, or it would be forwarded unchecked.
 func (c *conn) migrate(_ *db.Tx, a [][]byte) {
 	if c.mayDial() {
-		c.call(&command{name: "migrate", flags: write | frees, run: (*conn).migrateKeys}, a)
+		cmd := *c.l.s.commands["migrate"]
+		cmd.flags, cmd.run = write|frees|admin, (*conn).migrateKeys
+		c.running.calls-- // it is counted again, as run or forwarded
+		c.call(&cmd, a)
 	}
 }
 

@@ -8,8 +8,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-func pubsubCommands() []command {
-	return []command{
+func pubsubCommands() []commandRow {
+	return []commandRow{
 		{"subscribe", -2, listener | notMulti, 0, 0, 0, (*conn).subscribe},
 		{"psubscribe", -2, listener | notMulti, 0, 0, 0, (*conn).subscribe},
 		{"ssubscribe", -2, listener | notMulti, 0, 0, 0, (*conn).subscribe},

@@ -16,8 +16,8 @@ import (
 // REPLICAOF and ROLE concern the selected database, and run at its primary: each database has a
 // primary of its own, so none could follow for all.
 
-func transferCommands() []command {
-	return []command{
+func transferCommands() []commandRow {
+	return []commandRow{
 		{"migrate", -6, admin | notMulti, 3, 3, 1, (*conn).migrate},
 		{"replicaof", -3, admin | notMulti, 0, 0, 0, (*conn).replicaof},
 		{"slaveof", -3, admin | notMulti, 0, 0, 0, (*conn).replicaof},

@@ -31,6 +31,7 @@ func (c *conn) status(s string) {
 // fail answers with an error: a code in capitals, a space and a text.
 func (c *conn) fail(msg string) {
 	c.failed = true
+	c.countError(msg)
 	c.out = append(c.out, '-')
 	for i := range len(msg) {
 		if b := msg[i]; b == '\r' || b == '\n' {

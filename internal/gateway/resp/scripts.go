@@ -20,8 +20,8 @@ const (
 	scriptDefaults = 5000      // ms, lua-time-limit
 )
 
-func scriptCommands() []command {
-	return []command{
+func scriptCommands() []commandRow {
+	return []commandRow{
 		{"eval", -3, write, 0, 0, 0, (*conn).eval},
 		{"evalsha", -3, write, 0, 0, 0, (*conn).eval},
 		{"eval_ro", -3, read, 0, 0, 0, (*conn).eval},
@@ -201,7 +201,9 @@ func (c *conn) runScript(m *machine, run scriptRun, name string, call func(*lua.
 			w.value(result, 0)
 		})
 		if raised != nil {
+			c.rethrows = m.run.counted != nil && raised.Value.AsTable() == m.run.counted
 			c.fail(fmt.Sprintf("%s script: %s, on %s:%d.", errorText(raised), name, raised.Source, raised.Line))
+			c.rethrows = false
 		}
 		return err
 	}

@@ -62,13 +62,15 @@ type Options struct {
 
 // Server answers clients of Redis.
 type Server struct {
-	o        Options
-	log      *slog.Logger
-	l        *loop
-	commands map[string]*command
-	empty    *db.DB // stands for databases that nobody has written to
-	rng      *rand.Rand
-	started  time.Time
+	o            Options
+	log          *slog.Logger
+	l            *loop
+	commands     map[string]*command
+	commandsByID []*command
+	runID        string // tells this run of the server from all others
+	empty        *db.DB // stands for databases that nobody has written to
+	rng          *rand.Rand
+	started      time.Time
 
 	running    context.Context // ends with Close
 	endRunning context.CancelFunc
@@ -90,9 +92,11 @@ type Server struct {
 	hubs    map[string]*hub    // by user
 	dbs     map[string]*opened // by user and name
 	opening map[string]*opening
-	done    int64 // commands
-	stats   map[string]int64
 	scripts scripts
+
+	stats    map[string]*userStats // by user
+	retired  totals                // what CONFIG RESETSTAT has taken from them
+	rejected int64                 // connections
 
 	links       map[string]*linkSet // by user
 	eventsStamp int64               // see eventsSetting
@@ -108,7 +112,7 @@ type Server struct {
 // New starts a server that has no listeners yet.
 func New(o Options) (*Server, error) {
 	s := &Server{maxBulk: maxBulk, o: o, log: o.Log, started: time.Now(), rng: rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
-		hubs: make(map[string]*hub), dbs: make(map[string]*opened), opening: make(map[string]*opening), stats: make(map[string]int64)}
+		hubs: make(map[string]*hub), dbs: make(map[string]*opened), opening: make(map[string]*opening), stats: make(map[string]*userStats)}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
@@ -124,7 +128,9 @@ func New(o Options) (*Server, error) {
 	s.cursors = newCursors()
 	s.scripts = newScripts(s)
 	s.mu.listeners = make(map[net.Listener]struct{})
-	s.commands = commandTable()
+	s.commands, s.commandsByID = commandTable()
+	s.retired.here = s.newTally()
+	s.runID = fmt.Sprintf("%016x%016x%08x", rand.Uint64(), rand.Uint64(), rand.Uint32())
 	s.config = defaultConfig(s.o.MaxClients)
 	var err error
 	if s.empty, err = db.OpenMemory(db.Options{}); err != nil {
@@ -242,12 +248,14 @@ func (l *loop) add(c *conn, full bool) {
 		return
 	}
 	if full && !l.dropAnonymous(c) {
+		l.s.rejected++
 		c.fail("ERR max number of clients reached")
 		c.leave()
 		return
 	}
 	if !c.relayed { // another server may reconnect for a client that it serves already
 		if err := l.s.o.Memory.Admit(); err != nil {
+			l.s.rejected++
 			c.fail("OOM " + err.Error())
 			c.leave()
 			return

@@ -4,8 +4,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-func setCommands() []command {
-	return []command{
+func setCommands() []commandRow {
+	return []commandRow{
 		{"sadd", -3, write, 1, 1, 1, (*conn).sadd},
 		{"srem", -3, write, 1, 1, 1, (*conn).srem},
 		{"sismember", 3, read, 1, 1, 1, (*conn).sismember},

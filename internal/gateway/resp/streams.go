@@ -10,8 +10,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-func streamCommands() []command {
-	return []command{
+func streamCommands() []commandRow {
+	return []commandRow{
 		{"xadd", -5, write, 1, 1, 1, (*conn).xadd},
 		{"xlen", 2, read, 1, 1, 1, (*conn).xlen},
 		{"xrange", -4, read, 1, 1, 1, (*conn).xrange},

@@ -6,8 +6,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-func stringCommands() []command {
-	return []command{
+func stringCommands() []commandRow {
+	return []commandRow{
 		{"get", 2, read, 1, 1, 1, (*conn).get},
 		{"set", -3, write, 1, 1, 1, (*conn).setString},
 		{"setnx", 3, write, 1, 1, 1, (*conn).setnx},
@@ -35,14 +35,17 @@ func stringCommands() []command {
 
 func (c *conn) get(tx *db.Tx, a [][]byte) {
 	if v, ok := tx.Glance(a[1]); ok {
+		c.countLookup(v != nil)
 		c.value(v)
 		return
 	}
 	if n, err := tx.Strlen(a[1]); err == nil && n > wholeBytes {
+		c.countLookup(true)
 		c.sendString(tx, a[1], 0, n)
 		return
 	}
 	v, err := tx.Get(a[1])
+	c.countLookup(v != nil || err != nil)
 	if err != nil {
 		c.err(err)
 		return
@@ -246,7 +249,8 @@ func (c *conn) getex(tx *db.Tx, a [][]byte) {
 func (c *conn) mget(tx *db.Tx, a [][]byte) {
 	c.array(len(a) - 1)
 	for _, key := range a[1:] {
-		v, _ := tx.Look(key) // another type is as good as nothing
+		v, err := tx.Look(key) // another type is as good as nothing
+		c.countLookup(v != nil || err != nil)
 		c.value(v)
 	}
 }

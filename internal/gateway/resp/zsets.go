@@ -8,8 +8,8 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-func zsetCommands() []command {
-	return []command{
+func zsetCommands() []commandRow {
+	return []commandRow{
 		{"zadd", -4, write, 1, 1, 1, (*conn).zadd},
 		{"zincrby", 4, write, 1, 1, 1, (*conn).zincrby},
 		{"zrem", -3, write, 1, 1, 1, (*conn).zrem},

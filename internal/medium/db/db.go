@@ -46,6 +46,7 @@ type DB struct {
 	drafts  map[uint64]*Draft // by id
 	// ignorant asks the sweeper to learn which records there are.
 	ignorant bool
+	census   census
 
 	failure atomic.Pointer[error]
 	durable atomic.Uint64 // the last batch that is on all copies

@@ -332,6 +332,7 @@ func (tx *Tx) writeClear(b *pebble.Batch) {
 	}
 	tx.deleted += tx.rangeBytes([]byte{0}, []byte{0xff}, math.MaxInt64)
 	tx.cleared = false
+	tx.db.census.indexed, tx.db.census.counted = expiries{}, true
 	if tx.writes != nil {
 		tx.writes.noteAll()
 	}

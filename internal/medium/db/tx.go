@@ -282,6 +282,9 @@ func (tx *Tx) expired(r *rec) *rec {
 	asked := tx.asked
 	tx.drop(r)
 	tx.asked = asked
+	if tx.txn == nil {
+		tx.db.census.expired.Add(1)
+	}
 	tx.event('x', "expired", r)
 	return r
 }
@@ -543,6 +546,7 @@ func (tx *Tx) writeExpiry(b *pebble.Batch, r *rec) {
 		}
 		tx.db.sweepBy(w.expire)
 	}
+	tx.db.census.indexed.move(w.indexed, w.expire)
 	w.indexed = w.expire
 }
 

@@ -1,0 +1,273 @@
+package resp
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/medium/db"
+)
+
+// The loop counts commands, errors and lookups for each user apart, so that INFO (info.go) tells
+// nobody of another's work. Prometheus gets the sums (metrics.go).
+
+const (
+	// Reading the clock costs a tenth of a GET. So after a command's first calls only some are
+	// timed, and stand for those in between.
+	timedFirst = 64
+	timedEvery = 16
+
+	maxErrorCodes = 128 // of one user; scripts can make up any number
+	maxCodeBytes  = 32
+)
+
+// commandStats counts the requests of one command.
+type commandStats struct {
+	calls    int64
+	failed   int64 // of the calls
+	rejected int64 // before they ran, and so not among the calls
+	time     time.Duration
+}
+
+// tally counts commands and errors.
+type tally struct {
+	commands []commandStats // by id
+	codes    map[string]int64
+	errors   int64 // also those whose code found no room
+}
+
+func (s *Server) newTally() tally {
+	return tally{commands: make([]commandStats, len(s.commandsByID)), codes: map[string]int64{}}
+}
+
+func (t *tally) add(o *tally) {
+	for i, n := range o.commands {
+		sum := &t.commands[i]
+		sum.calls, sum.failed, sum.rejected, sum.time = sum.calls+n.calls, sum.failed+n.failed, sum.rejected+n.rejected, sum.time+n.time
+	}
+	for code, n := range o.codes {
+		t.codes[code] += n
+	}
+	t.errors += o.errors
+}
+
+func (t *tally) calls() (n int64) {
+	for _, c := range t.commands {
+		n += c.calls
+	}
+	return n
+}
+
+func (t *tally) countError(code string) {
+	t.errors++
+	if _, known := t.codes[code]; known || len(t.codes) < maxErrorCodes {
+		t.codes[strings.Clone(code)]++
+	}
+}
+
+// errorCode returns the first word of an error, or ERR if a line of INFO could not have that.
+func errorCode(message string) string {
+	code, _, found := strings.Cut(message[:min(len(message), maxCodeBytes+1)], " ")
+	if !found || code == "" || strings.ContainsFunc(code, func(r rune) bool { return r < '!' || r > '~' || strings.ContainsRune(":,=#", r) }) {
+		return "ERR"
+	}
+	return code
+}
+
+// keyStats counts what happened to keys.
+type keyStats struct{ hits, misses, expired int64 }
+
+func (k keyStats) plus(o keyStats) keyStats {
+	return keyStats{k.hits + o.hits, k.misses + o.misses, k.expired + o.expired}
+}
+
+func (k keyStats) minus(o keyStats) keyStats {
+	return keyStats{k.hits - o.hits, k.misses - o.misses, k.expired - o.expired}
+}
+
+// userStats are the statistics of one user.
+type userStats struct {
+	here      tally // what ran at this server, also for other servers
+	forwarded tally // what its clients had run at other servers
+
+	keys     keyStats            // of this server; never reset
+	reported map[string]keyStats // the same of other servers as they last told it, by their run ids
+	offset   keyStats            // makes of keys what INFO shows
+}
+
+// statsOf returns the statistics of a user. Replays share those of clients that have not logged in.
+func (s *Server) statsOf(user string) *userStats {
+	if isReplay(user) {
+		user = ""
+	}
+	if s.stats[user] == nil {
+		s.stats[user] = &userStats{here: s.newTally(), forwarded: s.newTally(), reported: map[string]keyStats{}}
+	}
+	return s.stats[user]
+}
+
+// stats returns the statistics that the client counts in. Logging in or out clears c.userStats.
+func (c *conn) stats() *userStats {
+	if c.userStats == nil && c.known {
+		c.userStats = c.l.s.statsOf(c.user)
+	} else if c.userStats == nil {
+		c.userStats = c.l.s.statsOf("")
+	}
+	return c.userStats
+}
+
+// idFor returns under which id a request is counted.
+func (cmd *command) idFor(a [][]byte) int {
+	if cmd.subcommands != nil && len(a) > 1 {
+		return cmp.Or(cmd.subcommand(a[1]), cmd).id
+	}
+	return cmd.id
+}
+
+// execute runs a command that has all it needs, and counts it. tx is nil unless it uses a database.
+func (c *conn) execute(cmd *command, tx *db.Tx, a [][]byte) {
+	stats := &c.stats().here.commands[cmd.idFor(a)]
+	stats.calls++
+	c.running, c.failures = stats, &stats.failed
+	if cmd.flags&looksUp != 0 {
+		c.countLookups(cmd, tx, a)
+	}
+	if stats.calls > timedFirst && stats.calls%timedEvery != 0 {
+		cmd.run(c, tx, a)
+		return
+	}
+	weight := time.Duration(1)
+	if stats.calls > timedFirst {
+		weight = timedEvery
+	}
+	begun := time.Since(c.l.s.started) // which reads one clock, and time.Now two
+	cmd.run(c, tx, a)
+	stats.time += weight * (time.Since(c.l.s.started) - begun)
+}
+
+// countError counts an error reply, and the first of a request also for its command.
+func (c *conn) countError(message string) {
+	if c.failures != nil {
+		*c.failures++
+		c.failures = nil
+	}
+	if message != movedOn && !c.rethrows {
+		c.stats().here.countError(errorCode(message))
+	}
+}
+
+// lookupFlags returns which keys of a command count as hits or misses. As in Redis, they are those
+// whose values it reads without changing them, or returns.
+func lookupFlags(row commandRow) flags {
+	switch row.name {
+	case "get", "mget": // count by themselves, which saves a lookup
+		return 0
+	case "watch", "eval_ro", "evalsha_ro", "fcall_ro":
+		return 0
+	case "getset", "getdel", "getex":
+		return looksUp
+	case "sinterstore", "sunionstore", "sdiffstore", "zinterstore", "zunionstore", "zdiffstore", "zrangestore", "bitop", "geosearchstore":
+		return looksUp | storesFirst
+	}
+	if row.flags&read != 0 {
+		return looksUp
+	}
+	return 0
+}
+
+func (c *conn) countLookups(cmd *command, tx *db.Tx, a [][]byte) {
+	keys := cmd.keysInPlace(a)
+	if cmd.flags&storesFirst != 0 {
+		keys = keys[1:]
+	}
+	for _, key := range keys {
+		c.countLookup(tx.Exists(db.None, key))
+	}
+}
+
+func (c *conn) countLookup(hit bool) {
+	if k := &c.stats().keys; hit {
+		k.hits++
+	} else {
+		k.misses++
+	}
+}
+
+// keysInPlace is keys, but allocates nothing for commands that only read and have fixed keys.
+func (cmd *command) keysInPlace(a [][]byte) [][]byte {
+	switch {
+	case cmd.flags&read == 0 || cmd.step != 1:
+		return cmd.keys(a)
+	case cmd.last < 0:
+		return a[cmd.first : len(a)+cmd.last+1]
+	}
+	return a[cmd.first:min(cmd.last+1, len(a))]
+}
+
+// countExpired adds the keys that have expired in a database to the statistics of a user who has it open.
+func (s *Server) countExpired(key string, o *opened) {
+	if n := o.DB.TakeExpired(); n > 0 {
+		user, _, _ := strings.Cut(key, "\x00")
+		s.statsOf(user).keys.expired += n
+	}
+}
+
+// farFailure is an error among the replies of another server.
+type farFailure struct {
+	at   int // the number of its command in the request
+	code string
+}
+
+// countForwarded counts the commands [from, to) of a request that another server has answered.
+func (c *conn) countForwarded(f *far, from, to int, took time.Duration) {
+	t := &c.stats().forwarded
+	if f.blocking {
+		took = 0
+	}
+	for _, id := range f.ids[from:to] {
+		if id != uncounted {
+			t.commands[id].calls++
+			t.commands[id].time += took / time.Duration(to-from)
+		}
+	}
+	for _, failure := range f.failures {
+		if t.countError(failure.code); f.ids[failure.at] != uncounted {
+			t.commands[f.ids[failure.at]].failed++
+		}
+	}
+	f.failures = nil
+}
+
+// uncounted is the id of a forwarded command that has been counted as one of this server's.
+const uncounted = -1
+
+// resetStats zeroes what INFO shows to a user. The metrics go on counting.
+func (s *Server) resetStats(u *userStats) {
+	s.retired.add(u)
+	for _, t := range []*tally{&u.here, &u.forwarded} {
+		clear(t.commands)
+		clear(t.codes)
+		t.errors = 0
+	}
+	u.offset = keyStats{}.minus(u.keys)
+}
+
+// totals are the statistics of all users, as the metrics have them.
+type totals struct {
+	here      tally // with no codes but metricCodes
+	forwarded int64
+}
+
+// metricCodes are the codes of errors that are labels; all others are "other".
+var metricCodes = strings.Fields("ERR WRONGTYPE NOAUTH WRONGPASS NOPERM OOM TRYAGAIN READONLY EXECABORT NOSCRIPT NOGROUP")
+
+func (t *totals) add(u *userStats) {
+	t.here.add(&u.here)
+	t.forwarded += u.forwarded.calls()
+	for code := range t.here.codes {
+		if !slices.Contains(metricCodes, code) {
+			delete(t.here.codes, code)
+		}
+	}
+}

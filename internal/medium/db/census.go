@@ -1,0 +1,124 @@
+package db
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"math/bits"
+	"sync"
+	"sync/atomic"
+)
+
+// How many keys expire is not stored. It is counted in the index of expiries when somebody first
+// asks, outside of the turn, and kept up to date from then on.
+
+// Census is what a database holds.
+type Census struct {
+	Keys     int64
+	Expiring int64 // of the keys
+	MeanTTL  int64 // of those, in ms
+	// Counted is false, and Expiring and MeanTTL are 0, until CountExpiring has finished.
+	Counted bool
+}
+
+// expiries is the number of some times and their sum, in 128 bits that wrap around.
+type expiries struct {
+	n         int64
+	high, low uint64
+}
+
+func (e *expiries) add(o expiries) {
+	var carry uint64
+	e.low, carry = bits.Add64(e.low, o.low, 0)
+	e.n, e.high = e.n+o.n, e.high+o.high+carry
+}
+
+// move notes that a key expires at another time; 0 is never.
+func (e *expiries) move(from, to int64) {
+	if from > 0 {
+		e.add(expiries{-1, math.MaxUint64, uint64(-from)})
+	}
+	if to > 0 {
+		e.add(expiries{1, 0, uint64(to)})
+	}
+}
+
+// census is the state of the count.
+type census struct {
+	start sync.Once
+	done  chan struct{}
+	// expired is how many keys were removed because their time had come.
+	expired atomic.Int64
+
+	// Of the turn. Until counted is set, indexed has only the changes since the count began.
+	indexed expiries
+	counted bool
+}
+
+// CountExpiring begins to count the keys that expire, unless that was done before. The channel is
+// closed when the count is complete or the database has failed.
+func (db *DB) CountExpiring() <-chan struct{} {
+	c := &db.census
+	c.start.Do(func() {
+		c.done = make(chan struct{})
+		go func() { // Close waits for it as a reader
+			defer close(c.done)
+			db.countExpiring()
+		}()
+	})
+	return c.done
+}
+
+func (db *DB) countExpiring() {
+	c, tx := &db.census, db.Enter()
+	if db.Err() != nil || c.counted {
+		tx.Leave()
+		return
+	}
+	c.indexed = expiries{}
+	reader := checker{db: db, snap: db.index.NewSnapshot()}
+	db.readers.Add(1)
+	tx.Leave()
+	defer db.readers.Done()
+	defer reader.snap.Close()
+	var found expiries
+	err := reader.each(context.Background(), []byte{prefixExpiry}, []byte{prefixExpiry + 1}, func(key, _ []byte) error {
+		found.move(0, int64(binary.BigEndian.Uint64(key[1:])))
+		return nil
+	})
+	if err != nil {
+		db.fail(fmt.Errorf("count the keys that expire: %w", err))
+		return
+	}
+	defer db.Enter().Leave()
+	if !c.counted { // else all keys were cleared meanwhile
+		c.indexed.add(found)
+		c.counted = true
+	}
+}
+
+// Census describes the database, without reading from it. It is not for transactions.
+func (tx *Tx) Census() Census {
+	c := Census{Keys: tx.Keys(None), Counted: tx.db.census.counted || tx.cleared}
+	if !c.Counted {
+		return c
+	}
+	var e expiries
+	if !tx.cleared {
+		e = tx.db.census.indexed
+	}
+	for _, r := range tx.dirty {
+		if r.row != nil {
+			e.move(r.row.indexed, r.row.expire)
+		}
+	}
+	if c.Expiring = e.n; e.n > 0 && e.high < uint64(e.n) {
+		mean, _ := bits.Div64(e.high, e.low, uint64(e.n))
+		c.MeanTTL = max(int64(mean)-tx.now, 0)
+	}
+	return c
+}
+
+// TakeExpired returns how many keys have expired since the last call.
+func (db *DB) TakeExpired() int64 { return db.census.expired.Swap(0) }
