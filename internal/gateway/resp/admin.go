@@ -27,6 +27,7 @@ func serverCommands() []commandRow {
 		{"config", -2, admin, 0, 0, 0, (*conn).configure},
 		{"command", -1, 0, 0, 0, 0, (*conn).describe},
 		{"info", -1, 0, 0, 0, 0, (*conn).info},
+		{"monitor", 1, notMulti, 0, 0, 0, (*conn).monitor},
 		{"time", 1, 0, 0, 0, 0, (*conn).time},
 		{"dbsize", 1, read, 0, 0, 0, (*conn).dbsize},
 		{"flushdb", -1, write, 0, 0, 0, (*conn).flushdb},
@@ -77,6 +78,7 @@ func (c *conn) reset(_ *db.Tx, _ [][]byte) {
 	c.leaveFar()
 	c.multi, c.watched = nil, nil
 	c.unsubscribe()
+	c.endMonitor()
 	c.proto, c.name, c.mute = 2, "", muting{}
 	c.logout()
 	c.limits()
@@ -368,6 +370,9 @@ func (c *conn) client(_ *db.Tx, a [][]byte) {
 
 func (c *conn) describeClient() string {
 	flag := ""
+	if c.monitoring {
+		flag += "O"
+	}
 	if c.wait != nil {
 		flag += "b"
 	}

@@ -86,6 +86,8 @@ func (c *conn) run(a [][]byte) {
 		c.refuse("NOAUTH Authentication required.")
 	case c.subs.count() > 0 && c.proto == 2 && cmd.flags&listener == 0:
 		c.refuse("ERR Can't execute '" + cmd.name + "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context")
+	case c.monitoring && !allowedToMonitors(cmd):
+		c.refuse("ERR only PING, QUIT and RESET are allowed after MONITOR")
 	case c.multi != nil && cmd.flags&notMulti != 0:
 		c.refuse("ERR Command not allowed inside a transaction")
 	case c.multi != nil && cmd.flags&now == 0:
@@ -463,4 +465,4 @@ func number(s string) int {
 // unsupported lists what Redis has and we have not, to say so.
 const unsupported = " pfdebug pfselftest " +
 	"cluster asking readonly readwrite restore-asking psync failover " +
-	"module swapdb monitor bgrewriteaof "
+	"module swapdb bgrewriteaof "

@@ -87,6 +87,7 @@ type conn struct {
 	failures  *int64        // counts the request that runs if it fails; nil after its first error
 	rethrows  bool          // the error being sent was counted when a script's command failed
 
+	monitoring   bool // see monitor.go
 	snapshotOnly bool // SYNC is to send no more than a snapshot
 }
 
@@ -386,6 +387,7 @@ func (c *conn) close() {
 	c.closed = true
 	c.unblock()
 	c.unsubscribe()
+	c.endMonitor()
 	c.leaveFar()
 	c.endTransfers()
 	c.releaseMemory()

@@ -95,7 +95,10 @@ func logsIn(q queued) bool {
 }
 
 // endMulti ends the transaction and the watch of keys.
-func (c *conn) endMulti() { c.multi, c.watched = nil, nil }
+func (c *conn) endMulti() {
+	c.multi, c.watched = nil, nil
+	c.showExec()
+}
 
 // refuseMulti ends a transaction of which nothing was done.
 func (c *conn) refuseMulti(err error) {

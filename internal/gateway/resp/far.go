@@ -185,7 +185,7 @@ func (c *conn) forward(cmd *command, a [][]byte) {
 		return
 	}
 	f.add(c.withScript(cmd, a))
-	f.countAs(cmd, a)
+	c.noteForwarded(cmd, a)
 	if (cmd.flags&(read|write) != read || runsLua(cmd)) && !cmd.waits(a) { // any script may publish
 		f.unsafe = len(f.starts)
 	}
@@ -211,8 +211,13 @@ func (f *far) add(a [][]byte) {
 	f.request = appendRequest(f.request, a...)
 }
 
-// countAs has the last command counted when it is answered.
-func (f *far) countAs(cmd *command, a [][]byte) { f.ids[len(f.ids)-1] = cmd.idFor(a) }
+// noteForwarded shows the command that was just added to monitors, and has it counted when it is answered.
+func (c *conn) noteForwarded(cmd *command, a [][]byte) {
+	c.far.ids[len(c.far.ids)-1] = cmd.idFor(a)
+	if len(c.l.monitors) > 0 {
+		c.show(cmd, a)
+	}
+}
 
 func appendRequest(p []byte, a ...[]byte) []byte {
 	p = append(strconv.AppendInt(append(p, '*'), int64(len(a)), 10), "\r\n"...)

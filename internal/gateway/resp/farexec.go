@@ -59,14 +59,16 @@ func (c *conn) execFar() {
 		if q.runsAtPrimary() {
 			f.add(c.withScript(q.cmd, q.a))
 			if !q.runsAtBoth() {
-				f.countAs(q.cmd, q.a)
+				c.noteForwarded(q.cmd, q.a)
 			}
 		}
 	}
 	f.skip, f.multi, f.watched = len(f.starts), m, f.watching
 	f.add([][]byte{[]byte("EXEC")})
 	f.watching, f.unsafe, f.mixed = false, len(f.starts), slices.ContainsFunc(m.list, queued.runsAtGateway)
-	f.mute = c.silent
+	if f.mute = c.silent; !f.mixed {
+		c.showExec()
+	}
 }
 
 // finishMixed answers the EXEC of a transaction with commands for this server, given the

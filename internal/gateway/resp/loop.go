@@ -49,6 +49,8 @@ type loop struct {
 	// sources are the databases that the message being published may tell of.
 	sources [2]*db.DB
 
+	monitors map[*conn]struct{}
+
 	jobs    jobs
 	blocked map[*db.DB]*waiting
 	reads   chan func() // to free readers, who end when it is closed
@@ -121,7 +123,8 @@ func newLoop(s *Server) (*loop, error) {
 		return nil, fmt.Errorf("eventfd: %w", err)
 	}
 	l := &loop{s: s, epoll: ep, wake: wake, buf: make([]byte, readSize), conns: make(map[int]*conn),
-		round: &round{}, blocked: make(map[*db.DB]*waiting), reads: make(chan func()), stopPatience: stopPatience}
+		round: &round{}, blocked: make(map[*db.DB]*waiting), reads: make(chan func()), stopPatience: stopPatience,
+		monitors: make(map[*conn]struct{})}
 	l.jobs.tick.Store(true)
 	l.timer = time.AfterFunc(time.Hour, l.part)
 	l.reaper = time.AfterFunc(idleAfter/2, l.reap)

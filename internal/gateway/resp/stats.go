@@ -130,6 +130,9 @@ func (c *conn) execute(cmd *command, tx *db.Tx, a [][]byte) {
 	stats := &c.stats().here.commands[cmd.idFor(a)]
 	stats.calls++
 	c.running, c.failures = stats, &stats.failed
+	if len(c.l.monitors) > 0 && cmd.name != "exec" {
+		c.show(cmd, a)
+	}
 	if cmd.flags&looksUp != 0 {
 		c.countLookups(cmd, tx, a)
 	}
