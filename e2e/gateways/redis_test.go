@@ -107,7 +107,7 @@ func (c *redisClient) close() { _ = c.conn.Close() }
 // redisSessionCommands do not use the selected database.
 var redisSessionCommands = strings.Fields(`acl auth bgsave client command config discard echo exec flushall hello
 	info lastsave latency lolwut monitor multi ping psubscribe publish pubsub punsubscribe quit replconf reset save script
-	select shutdown slowlog spublish ssubscribe subscribe sunsubscribe time unsubscribe unwatch wait`)
+	select shutdown slowlog spublish ssubscribe subscribe sunsubscribe time unsubscribe unwatch wait waitaof`)
 
 // redisTransferCommands use the selected database, although COMMAND gives them no such flag.
 var redisTransferCommands = strings.Fields(`migrate replicaof role slaveof sync`)

@@ -38,6 +38,7 @@ func serverCommands() []commandRow {
 		{"watch", -2, read | now | awaits, 1, -1, 1, (*conn).watch},
 		{"unwatch", 1, 0, 0, 0, 0, (*conn).unwatch},
 		{"wait", 3, 0, 0, 0, 0, (*conn).waitCopies},
+		{"waitaof", 4, 0, 0, 0, 0, (*conn).waitDurable},
 		{"save", 1, notMulti, 0, 0, 0, (*conn).save},
 		{"bgsave", -1, notMulti, 0, 0, 0, (*conn).save},
 		{"lastsave", 1, 0, 0, 0, 0, (*conn).lastsave},
@@ -331,8 +332,14 @@ func (c *conn) client(_ *db.Tx, a [][]byte) {
 			c.name = string(a[2])
 			c.ok()
 		}
-	case is(sub, "setinfo") && len(a) == 4, is(sub, "no-evict") && len(a) == 3, is(sub, "no-touch") && len(a) == 3:
-		c.ok()
+	case is(sub, "setinfo") && len(a) == 4:
+		c.setInfo(a[2], a[3])
+	case (is(sub, "no-evict") || is(sub, "no-touch")) && len(a) == 3: // nothing is evicted, and no access is timed
+		if is(a[2], "on") || is(a[2], "off") {
+			c.ok()
+		} else {
+			c.fail(msgSyntax)
+		}
 	case is(sub, "info") && len(a) == 2:
 		c.text(c.describeClient() + "\n")
 	case is(sub, "list"):
@@ -362,10 +369,43 @@ func (c *conn) client(_ *db.Tx, a [][]byte) {
 	case is(sub, "getredir"):
 		c.int(-1)
 	case is(sub, "help"):
-		c.help("CLIENT", "GETNAME", "ID", "INFO", "KILL <option> ...", "LIST [options ...]", "REPLY (ON|OFF|SKIP)", "SETNAME <name>", "UNBLOCK <clientid> [TIMEOUT|ERROR]")
+		c.help("CLIENT", "GETNAME", "ID", "INFO", "KILL <option> ...", "LIST [options ...]", "NO-EVICT (ON|OFF)", "NO-TOUCH (ON|OFF)",
+			"REPLY (ON|OFF|SKIP)", "SETINFO (LIB-NAME|LIB-VER) <value>", "SETNAME <name>", "UNBLOCK <clientid> [TIMEOUT|ERROR]")
 	default:
 		c.subcommand(a)
 	}
+}
+
+// maxLibraryBytes is how much is kept of a library's name and of its version.
+const maxLibraryBytes = 256
+
+func (c *conn) setInfo(attribute, value []byte) {
+	kept := string(value[:min(len(value), maxLibraryBytes)])
+	switch {
+	case !is(attribute, "lib-name") && !is(attribute, "lib-ver"):
+		c.fail(fmt.Sprintf("ERR Unrecognized option '%.128s'", attribute))
+	case bytes.ContainsFunc(value, func(r rune) bool { return r < '!' || r > '~' }):
+		c.fail("ERR " + string(attribute) + " cannot contain spaces, newlines or special characters.")
+	case is(attribute, "lib-name"):
+		c.library.name = kept
+		c.ok()
+	default:
+		c.library.version = kept
+		c.ok()
+	}
+}
+
+// knownType reports whether CLIENT LIST and CLIENT KILL take a type of client, and answers if not.
+func (c *conn) knownType(name []byte) bool {
+	known := is(name, "normal") || is(name, "pubsub") || is(name, "master") || is(name, "replica") || is(name, "slave")
+	if !known {
+		c.fail("ERR Unknown client type '" + string(name) + "'")
+	}
+	return known
+}
+
+func (c *conn) hasType(name []byte) bool {
+	return c.subs.count() > 0 && is(name, "pubsub") || c.subs.count() == 0 && is(name, "normal")
 }
 
 func (c *conn) describeClient() string {
@@ -393,9 +433,9 @@ func (c *conn) describeClient() string {
 	if last == "" {
 		last = "NULL"
 	}
-	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=%d name=%s age=%s idle=0 flags=%s db=%s sub=%d psub=%d ssub=%d multi=%d qbuf=%d qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=%d oll=0 omem=0 tot-mem=%d events=r cmd=%s user=%s redir=-1 resp=%d",
+	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=%d name=%s age=%s idle=0 flags=%s db=%s sub=%d psub=%d ssub=%d multi=%d qbuf=%d qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=%d oll=0 omem=0 tot-mem=%d events=r cmd=%s user=%s redir=-1 resp=%d lib-name=%s lib-ver=%s",
 		c.id, c.peer, c.at, c.fd, c.name, seconds(time.Since(c.born)), flag, strings.TrimPrefix(c.dbName, "db"),
-		len(c.subs.channels), len(c.subs.patterns), len(c.subs.shards), queued, len(c.parser.rest), len(c.out), cap(c.out)+cap(c.parser.rest), last, c.user, c.proto)
+		len(c.subs.channels), len(c.subs.patterns), len(c.subs.shards), queued, len(c.parser.rest), len(c.out), cap(c.out)+cap(c.parser.rest), last, c.user, c.proto, c.library.name, c.library.version)
 }
 
 // sees reports whether the client may see and end another's connection.
@@ -416,12 +456,7 @@ func (c *conn) clientList(a [][]byte) {
 	ids := make(map[int64]bool)
 	switch {
 	case len(a) == 2 && is(a[0], "type"):
-		if is(a[1], "master") || is(a[1], "replica") || is(a[1], "slave") {
-			c.text("")
-			return
-		}
-		if !is(a[1], "normal") && !is(a[1], "pubsub") {
-			c.fail("ERR Unknown client type '" + string(a[1]) + "'")
+		if !c.knownType(a[1]) {
 			return
 		}
 	case len(a) > 1 && is(a[0], "id"):
@@ -439,7 +474,7 @@ func (c *conn) clientList(a [][]byte) {
 	}
 	var b strings.Builder
 	for _, o := range c.clients() {
-		if len(ids) == 0 || ids[o.id] {
+		if len(a) == 0 || ids[o.id] || len(ids) == 0 && o.hasType(a[1]) {
 			b.WriteString(o.describeClient() + "\n")
 		}
 	}
@@ -473,6 +508,7 @@ func (c *conn) clientUnblock(a [][]byte) {
 func (c *conn) clientKill(a [][]byte) {
 	old := len(a) == 1
 	skip := !old
+	var maxAge int64
 	match := func(o *conn) bool { return o.peer == string(a[0]) }
 	if !old {
 		if len(a)%2 != 0 {
@@ -487,7 +523,20 @@ func (c *conn) clientKill(a [][]byte) {
 					c.fail("ERR client-id should be greater than 0")
 					return
 				}
-			} else if !is(a[i], "addr") && !is(a[i], "laddr") && !is(a[i], "user") && !is(a[i], "type") {
+			} else if is(a[i], "maxage") {
+				var ok bool
+				if maxAge, ok = db.ParseInt(a[i+1]); !ok {
+					c.fail("ERR maxage is not an integer or out of range")
+					return
+				} else if maxAge <= 0 {
+					c.fail("ERR maxage should be greater than 0")
+					return
+				}
+			} else if is(a[i], "type") {
+				if !c.knownType(a[i+1]) {
+					return
+				}
+			} else if !is(a[i], "addr") && !is(a[i], "laddr") && !is(a[i], "user") {
 				c.fail(msgSyntax)
 				return
 			}
@@ -500,7 +549,8 @@ func (c *conn) clientKill(a [][]byte) {
 					is(a[i], "addr") && want != o.peer,
 					is(a[i], "laddr") && want != o.at,
 					is(a[i], "user") && want != o.user,
-					is(a[i], "type") && (want == "pubsub") != (o.subs.count() > 0):
+					is(a[i], "maxage") && int64(time.Since(o.born)/time.Second) < maxAge,
+					is(a[i], "type") && !o.hasType(a[i+1]):
 					return false
 				}
 			}
@@ -892,6 +942,30 @@ func (c *conn) waitCopies(_ *db.Tx, a [][]byte) {
 		if _, ok := c.integer(a[2]); ok {
 			c.int(min(n, 0))
 		}
+	}
+}
+
+// waitDurable answers WAITAOF. Like any reply, this one leaves when the client's writes are durable.
+// Atoll's replicas are not what Redis means by that word, so it counts none.
+func (c *conn) waitDurable(_ *db.Tx, a [][]byte) {
+	var n [3]int64
+	for i := range n {
+		var ok bool
+		if n[i], ok = c.integer(a[1+i]); !ok {
+			return
+		}
+	}
+	switch local, replicas, timeout := n[0], n[1], n[2]; {
+	case local < 0 || local > 1:
+		c.fail("ERR value is out of range, value must between 0 and 1")
+	case replicas < 0:
+		c.fail(msgPositive)
+	case timeout < 0:
+		c.fail("ERR timeout is negative")
+	default:
+		c.array(2)
+		c.int(1)
+		c.int(0)
 	}
 }
 

@@ -61,6 +61,7 @@ type conn struct {
 
 	proto   int
 	name    string
+	library struct{ name, version string } // by CLIENT SETINFO
 	user    string
 	known   bool    // logged in, or there is no need to
 	admin   bool    // see User

@@ -295,15 +295,19 @@ func (c *conn) runMulti(p plan, changed *part) {
 	done := false
 	body := func() { done = c.runUnit(p, changed, list) }
 	then := func() {
-		defer c.endMulti()
 		if !done {
+			c.endMulti()
 			return
 		}
+		c.runPostponed(m.postponed, m.replyBytes)
 		if c.l.at != nil && c.l.blocked[c.l.at] != nil {
 			c.l.serve(c.l.at)
 		}
 		for _, q := range last {
 			c.execute(q.cmd, nil, q.a)
+		}
+		if c.endMulti(); len(m.postponed) > 0 && !c.away {
+			c.awaitLinks(c.user)
 		}
 	}
 	if slices.ContainsFunc(list, func(q queued) bool { return runsLua(q.cmd) }) {
@@ -320,7 +324,9 @@ func (c *conn) runUnit(p plan, changed *part, list []queued) bool {
 	c.array(len(m.list))
 	run := func() error {
 		for _, q := range list {
-			if c.runQueued(p, changed, q); m.abort != nil {
+			if q.cmd.subscribes() {
+				m.postponed = append(m.postponed, postponed{q, len(c.out) - from})
+			} else if c.runQueued(p, changed, q); m.abort != nil {
 				return m.abort
 			}
 		}
@@ -347,6 +353,7 @@ func (c *conn) runUnit(p plan, changed *part, list []queued) bool {
 			c.fail("EXECABORT " + err.Error())
 		}
 	}
+	m.replyBytes = len(c.out) - from
 	return err == nil
 }
 

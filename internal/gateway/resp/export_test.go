@@ -99,6 +99,9 @@ func Usage() map[string]int {
 	return all
 }
 
+// AgeClients makes all connections an hour older.
+func (s *Server) AgeClients() { s.eachConn(func(c *conn) { c.born = c.born.Add(-time.Hour) }) }
+
 // Sealed returns a payload of our own format with its checksum.
 func Sealed(body string) string { return string(sealed([]byte(body))) }
 

@@ -81,7 +81,6 @@ func (c *conn) finishMixed(m *multi, reply []byte) {
 	}
 	name, r := c.dbName, bufio.NewReader(bytes.NewReader(rest))
 	c.multi, m.running = m, true
-	defer c.endMulti()
 	c.array(len(m.list))
 	for _, q := range m.list {
 		from := len(c.out)
@@ -96,5 +95,8 @@ func (c *conn) finishMixed(m *multi, reply []byte) {
 	c.l.leaveBeside() // INFO takes turns
 	if c.dbName != name {
 		c.leaveFar()
+	}
+	if c.endMulti(); !c.away && slices.ContainsFunc(m.list, func(q queued) bool { return q.cmd.subscribes() }) {
+		c.awaitLinks(c.user)
 	}
 }

@@ -152,9 +152,11 @@ type scanArgs struct {
 	count int64
 	kind  db.Kind
 	only  bool // kind is asked for
+
+	noValues bool
 }
 
-func (c *conn) scanArgs(cursor []byte, a [][]byte, types bool) (o scanArgs, ok bool) {
+func (c *conn) scanArgs(cursor []byte, a [][]byte, name string) (o scanArgs, ok bool) {
 	n, err := strconv.ParseUint(string(cursor), 10, 64)
 	if err != nil {
 		c.fail("ERR invalid cursor")
@@ -163,6 +165,12 @@ func (c *conn) scanArgs(cursor []byte, a [][]byte, types bool) (o scanArgs, ok b
 	o.from, o.count = c.l.s.cursors.names[n], 10
 	for i := 0; i < len(a); i += 2 {
 		switch {
+		case is(a[i], "novalues"):
+			if o.noValues = name == "hscan"; !o.noValues {
+				c.fail("ERR NOVALUES option can only be used in HSCAN")
+				return o, false
+			}
+			i--
 		case i+1 == len(a):
 			c.fail(msgSyntax)
 			return o, false
@@ -176,7 +184,7 @@ func (c *conn) scanArgs(cursor []byte, a [][]byte, types bool) (o scanArgs, ok b
 				c.fail(msgSyntax)
 				return o, false
 			}
-		case is(a[i], "type") && types:
+		case is(a[i], "type") && name == "scan":
 			o.only = true
 			for k := db.String; k <= db.Stream; k++ {
 				if is(a[i+1], k.String()) {
@@ -194,7 +202,7 @@ func (c *conn) scanArgs(cursor []byte, a [][]byte, types bool) (o scanArgs, ok b
 func (o *scanArgs) matches(name []byte) bool { return o.match == nil || glob(o.match, name) }
 
 func (c *conn) scan(tx *db.Tx, a [][]byte) {
-	o, ok := c.scanArgs(a[1], a[2:], true)
+	o, ok := c.scanArgs(a[1], a[2:], "scan")
 	if !ok {
 		return
 	}
@@ -245,7 +253,7 @@ func (c *conn) scanned(last string) {
 
 // scanElements answers HSCAN, SSCAN and ZSCAN.
 func (c *conn) scanElements(tx *db.Tx, a [][]byte) {
-	o, ok := c.scanArgs(a[2], a[3:], false)
+	o, ok := c.scanArgs(a[2], a[3:], c.nameOf(a))
 	if !ok {
 		return
 	}
@@ -275,10 +283,11 @@ func (c *conn) scanElements(tx *db.Tx, a [][]byte) {
 	tx.Each(kind, a[1], low, high, false, func(name []byte, v db.Value) bool {
 		if o.matches(name) {
 			list = append(list, name)
-			switch kind {
-			case db.Hash:
+			switch {
+			case o.noValues:
+			case kind == db.Hash:
 				list = append(list, v.Text())
-			case db.ZSet:
+			case kind == db.ZSet:
 				list = append(list, c.scoreText(db.ScoreOf(v)))
 			}
 			if !page.take(name) || !page.take(v) {

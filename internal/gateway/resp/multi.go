@@ -25,6 +25,9 @@ type multi struct {
 	grew     bool     // a command has run that needs space
 	rerouted bool     // see refuseSplit
 	abort    error    // why what has run of it is to be taken back
+
+	postponed  []postponed
+	replyBytes int // of EXEC, without theirs
 }
 
 type queued struct {

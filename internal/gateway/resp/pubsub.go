@@ -10,12 +10,12 @@ import (
 
 func pubsubCommands() []commandRow {
 	return []commandRow{
-		{"subscribe", -2, listener | notMulti, 0, 0, 0, (*conn).subscribe},
-		{"psubscribe", -2, listener | notMulti, 0, 0, 0, (*conn).subscribe},
-		{"ssubscribe", -2, listener | notMulti, 0, 0, 0, (*conn).subscribe},
-		{"unsubscribe", -1, listener | notMulti, 0, 0, 0, (*conn).unsubscribeSome},
-		{"punsubscribe", -1, listener | notMulti, 0, 0, 0, (*conn).unsubscribeSome},
-		{"sunsubscribe", -1, listener | notMulti, 0, 0, 0, (*conn).unsubscribeSome},
+		{"subscribe", -2, listener, 0, 0, 0, (*conn).subscribe},
+		{"psubscribe", -2, listener, 0, 0, 0, (*conn).subscribe},
+		{"ssubscribe", -2, listener, 0, 0, 0, (*conn).subscribe},
+		{"unsubscribe", -1, listener, 0, 0, 0, (*conn).unsubscribeSome},
+		{"punsubscribe", -1, listener, 0, 0, 0, (*conn).unsubscribeSome},
+		{"sunsubscribe", -1, listener, 0, 0, 0, (*conn).unsubscribeSome},
 		{"publish", 3, 0, 0, 0, 0, (*conn).publish},
 		{"spublish", 3, 0, 0, 0, 0, (*conn).publish},
 		{"pubsub", -2, 0, 0, 0, 0, (*conn).pubsub},
@@ -77,6 +77,32 @@ func (c *conn) subscribe(_ *db.Tx, a [][]byte) {
 		c.subscribed(name, ch, prefix != "")
 	}
 	c.awaitLinks(c.user)
+}
+
+// subscribes reports whether a command begins or ends subscriptions.
+func (cmd *command) subscribes() bool { return strings.HasSuffix(cmd.name, "subscribe") }
+
+// postponed is a command of a transaction that subscribes or unsubscribes. That could not be
+// taken back, so it runs after the others.
+type postponed struct {
+	queued
+	at int // where its reply belongs in that of EXEC
+}
+
+// runPostponed runs them, and puts their replies into that of EXEC, which has so many bytes at the
+// end of the output.
+func (c *conn) runPostponed(list []postponed, replyBytes int) {
+	if len(list) == 0 {
+		return
+	}
+	from, copied := len(c.out)-replyBytes, 0
+	reply := slices.Clone(c.out[from:])
+	c.out = c.out[:from]
+	for _, p := range list {
+		c.out, copied = append(c.out, reply[copied:p.at]...), p.at
+		c.execute(p.cmd, nil, p.a)
+	}
+	c.out = append(c.out, reply[copied:]...)
 }
 
 func (c *conn) subscribed(event string, channel []byte, shard bool) {

@@ -535,6 +535,17 @@ func (c *conn) xread(tx *db.Tx, a [][]byte) {
 			if s != nil {
 				r.from[i] = s.State().Last
 			}
+		case id == "+" && r.group != nil:
+			c.fail("ERR The + ID is meaningless in the context of XREADGROUP: use > for new entries, or an ID for the consumer's history.")
+			return
+		case id == "+": // the last entry, or else the next
+			if s != nil {
+				r.from[i] = s.State().Last
+				s.Each(db.StreamID{}, db.MaxStreamID(), true, func(last db.StreamID, _ [][]byte) bool {
+					r.from[i] = last.Prev()
+					return false
+				})
+			}
 		case id == ">" && r.group == nil:
 			c.fail("ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.")
 			return

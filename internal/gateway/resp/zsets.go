@@ -16,8 +16,8 @@ func zsetCommands() []commandRow {
 		{"zscore", 3, read, 1, 1, 1, (*conn).zscore},
 		{"zmscore", -3, read, 1, 1, 1, (*conn).zmscore},
 		{"zcard", 2, read, 1, 1, 1, (*conn).zcard},
-		{"zrank", 3, read, 1, 1, 1, (*conn).zrank},
-		{"zrevrank", 3, read, 1, 1, 1, (*conn).zrank},
+		{"zrank", -3, read, 1, 1, 1, (*conn).zrank},
+		{"zrevrank", -3, read, 1, 1, 1, (*conn).zrank},
 		{"zcount", 4, read, 1, 1, 1, (*conn).zcount},
 		{"zlexcount", 4, read, 1, 1, 1, (*conn).zcount},
 		{"zrange", -4, read, 1, 1, 1, (*conn).zrange},
@@ -180,12 +180,26 @@ func (c *conn) zmscore(tx *db.Tx, a [][]byte) {
 func (c *conn) zcard(tx *db.Tx, a [][]byte) { c.length(tx, db.ZSet, a[1]) }
 
 func (c *conn) zrank(tx *db.Tx, a [][]byte) {
-	rank, _, err := tx.ZRank(a[1], a[2], is(a[0], "zrevrank"))
+	withScore := len(a) == 4
+	if len(a) > 4 {
+		c.fail("ERR wrong number of arguments for '" + c.nameOf(a) + "' command")
+		return
+	} else if withScore && !is(a[3], "withscore") {
+		c.fail(msgSyntax)
+		return
+	}
+	rank, score, err := tx.ZRank(a[1], a[2], is(a[0], "zrevrank"))
 	switch {
 	case err != nil:
 		c.err(err)
+	case rank < 0 && withScore:
+		c.nullArray()
 	case rank < 0:
 		c.null()
+	case withScore:
+		c.array(2)
+		c.int(rank)
+		c.score(score)
 	default:
 		c.int(rank)
 	}
