@@ -76,6 +76,7 @@ func (c *conn) quit(_ *db.Tx, _ [][]byte) {
 }
 
 func (c *conn) reset(_ *db.Tx, _ [][]byte) {
+	c.endTracking()
 	c.leaveFar()
 	c.multi, c.watched = nil, nil
 	c.unsubscribe()
@@ -362,15 +363,17 @@ func (c *conn) client(_ *db.Tx, a [][]byte) {
 		c.clientKill(a[2:])
 	case is(sub, "pause") && len(a) > 2, is(sub, "unpause") && len(a) == 2:
 		c.fail("ERR CLIENT PAUSE is not supported by Atoll")
-	case is(sub, "tracking") && len(a) > 2 && is(a[2], "off"):
-		c.ok()
-	case is(sub, "tracking") || is(sub, "caching"):
-		c.fail("ERR CLIENT TRACKING is not supported by Atoll")
+	case is(sub, "tracking") && len(a) > 2:
+		c.clientTracking(a[2:])
+	case is(sub, "caching") && len(a) == 3:
+		c.clientCaching(a[2])
+	case is(sub, "trackinginfo") && len(a) == 2:
+		c.trackingInfo()
 	case is(sub, "getredir"):
-		c.int(-1)
+		c.int(c.redirection())
 	case is(sub, "help"):
-		c.help("CLIENT", "GETNAME", "ID", "INFO", "KILL <option> ...", "LIST [options ...]", "NO-EVICT (ON|OFF)", "NO-TOUCH (ON|OFF)",
-			"REPLY (ON|OFF|SKIP)", "SETINFO (LIB-NAME|LIB-VER) <value>", "SETNAME <name>", "UNBLOCK <clientid> [TIMEOUT|ERROR]")
+		c.help("CLIENT", "CACHING (YES|NO)", "GETNAME", "GETREDIR", "ID", "INFO", "KILL <option> ...", "LIST [options ...]", "NO-EVICT (ON|OFF)", "NO-TOUCH (ON|OFF)",
+			"REPLY (ON|OFF|SKIP)", "SETINFO (LIB-NAME|LIB-VER) <value>", "SETNAME <name>", "TRACKING (ON|OFF) [options ...]", "TRACKINGINFO", "UNBLOCK <clientid> [TIMEOUT|ERROR]")
 	default:
 		c.subcommand(a)
 	}
@@ -422,6 +425,9 @@ func (c *conn) describeClient() string {
 	if c.subs.count() > 0 {
 		flag += "P"
 	}
+	if t := c.tracker; t != nil {
+		flag += strings.Join(flagNames(namedFlag{true, "t"}, namedFlag{t.broken, "R"}, namedFlag{t.broadcast, "B"}), "")
+	}
 	if flag == "" {
 		flag = "N"
 	}
@@ -433,9 +439,9 @@ func (c *conn) describeClient() string {
 	if last == "" {
 		last = "NULL"
 	}
-	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=%d name=%s age=%s idle=0 flags=%s db=%s sub=%d psub=%d ssub=%d multi=%d qbuf=%d qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=%d oll=0 omem=0 tot-mem=%d events=r cmd=%s user=%s redir=-1 resp=%d lib-name=%s lib-ver=%s",
+	return fmt.Sprintf("id=%d addr=%s laddr=%s fd=%d name=%s age=%s idle=0 flags=%s db=%s sub=%d psub=%d ssub=%d multi=%d qbuf=%d qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=%d oll=0 omem=0 tot-mem=%d events=r cmd=%s user=%s redir=%d resp=%d lib-name=%s lib-ver=%s",
 		c.id, c.peer, c.at, c.fd, c.name, seconds(time.Since(c.born)), flag, strings.TrimPrefix(c.dbName, "db"),
-		len(c.subs.channels), len(c.subs.patterns), len(c.subs.shards), queued, len(c.parser.rest), len(c.out), cap(c.out)+cap(c.parser.rest), last, c.user, c.proto, c.library.name, c.library.version)
+		len(c.subs.channels), len(c.subs.patterns), len(c.subs.shards), queued, len(c.parser.rest), len(c.out), cap(c.out)+cap(c.parser.rest), last, c.user, c.redirection(), c.proto, c.library.name, c.library.version)
 }
 
 // sees reports whether the client may see and end another's connection.

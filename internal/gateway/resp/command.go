@@ -69,6 +69,9 @@ func (c *conn) run(a [][]byte) {
 		c.leave()
 		return
 	}
+	if c.tracker != nil && !c.tracker.nextRequest(a) {
+		return
+	}
 	c.join()
 	c.nextDraft()
 	s := c.l.s
@@ -171,10 +174,16 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	if c.l.s.events != "" {
 		c.listen(tx, d)
 	}
+	if c.tracker != nil {
+		c.tracker.beforeCommands(tx, d)
+	}
 	if need == growsUnsized {
 		c.runIfFits(tx, func() { c.execute(cmd, tx, a) })
 	} else {
 		c.execute(cmd, tx, a)
+	}
+	if c.tracker != nil && !c.away {
+		c.tracker.afterCommands(d)
 	}
 	if c.l.at != nil && c.l.blocked[c.l.at] != nil {
 		c.l.serve(c.l.at)
@@ -271,7 +280,7 @@ func (s *Server) reap(now time.Time) {
 		}
 	}
 	for key, o := range s.dbs {
-		if o.DB.Err() == nil && (now.Sub(o.used) < idleAfter || s.l.blocked[o.DB] != nil) {
+		if o.DB.Err() == nil && (now.Sub(o.used) < idleAfter || s.l.blocked[o.DB] != nil || s.l.tracking.dbs[o.DB] != nil) {
 			continue
 		}
 		s.drop(key, o)
@@ -347,9 +356,9 @@ func (c *conn) use(need flags, again func(), a [][]byte) bool {
 // goFar begins a session at the server that has the selected database open, or opens it
 // here if none has any more, and runs again or fails in the loop.
 func (c *conn) goFar(create bool, again func(), fail func(error)) {
-	s, g := c.l.s, guest{User: c.user, DB: c.dbName, Proto: c.proto}
+	s, g := c.l.s, guest{User: c.user, DB: c.dbName, Proto: c.proto, tracking: c.tracker.request()}
 	life, end := context.WithCancel(context.Background())
-	c.endFar = end
+	c.endFar, c.takesPushes = end, true
 	c.leaveFor(func() func() {
 		o, f, err := s.openAnywhere(life, g, create)
 		if err == nil && f == nil {
@@ -362,6 +371,9 @@ func (c *conn) goFar(create bool, again func(), fail func(error)) {
 			}
 			if c.far = f; f != nil {
 				c.db = nil
+			}
+			if f != nil && c.tracker != nil {
+				c.tracker.receiveFar(life, f)
 			}
 			again()
 		}
@@ -403,6 +415,7 @@ func (s *Server) startOpening(user, name string, create bool) *opening {
 func (c *conn) await(name string, create bool, again func(), fail func(error)) {
 	s, user := c.l.s, c.user
 	o := s.startOpening(user, name, create)
+	c.takesPushes = true
 	c.leaveFor(func() func() {
 		<-o.done
 		return func() {

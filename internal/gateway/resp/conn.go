@@ -56,6 +56,8 @@ type conn struct {
 	maxReply int
 	// leaving closes the connection when all replies are sent.
 	leaving bool
+	// takesPushes says that invalidations may be sent during this time away, which can be long.
+	takesPushes bool
 	// fetched says that what the requests in the buffer need was read from the disk.
 	fetched bool
 
@@ -78,6 +80,7 @@ type conn struct {
 	multi   *multi
 	watched []watch
 	subs    subscriptions
+	tracker *tracker // nil unless it tracks keys
 	wait    *wanted
 	mute    muting
 	long    transfer
@@ -120,6 +123,9 @@ func (c *conn) partlyAnswered() bool { return c.far != nil && c.far.answered > 0
 // goOn uses the input that there is: one buffer for each round, so that all get
 // their turn.
 func (c *conn) goOn() {
+	if c.tracker != nil {
+		c.keepTracking()
+	}
 	if c.long.going != nil {
 		c.sendPart()
 	} else if c.partlyAnswered() {
@@ -214,7 +220,9 @@ func (c *conn) feed(data []byte) bool {
 				break
 			}
 		}
-		data = data[n:]
+		if data = data[n:]; c.tracker != nil {
+			c.keepTracking()
+		}
 	}
 	switch {
 	case c.closed || c.leaving:
@@ -389,6 +397,7 @@ func (c *conn) close() {
 	c.unblock()
 	c.unsubscribe()
 	c.endMonitor()
+	c.endTracking()
 	c.leaveFar()
 	c.endTransfers()
 	c.releaseMemory()
@@ -416,7 +425,7 @@ func (c *conn) leaveFor(work func() func()) {
 			then = work()
 		}
 		c.l.post(func() {
-			if c.away = false; c.closed {
+			if c.away, c.takesPushes = false, false; c.closed {
 				return
 			}
 			if err != nil {
@@ -435,6 +444,9 @@ func (c *conn) leaveFor(work func() func()) {
 			}
 			if c.in && c.used[0] == nil { // the work is done and its reply stands
 				c.base = len(c.out)
+			}
+			if c.tracker != nil { // it may be away again before the round ends
+				c.tracker.push()
 			}
 			c.sendFar()
 			c.join()

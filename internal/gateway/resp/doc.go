@@ -23,6 +23,9 @@
 // Messages cross servers on links (links.go, relay.go): a server subscribes at each of the
 // others to what its own clients have subscribed to.
 //
+// Every command passes conn.execute, which counts it (stats.go), shows it to monitors (monitor.go)
+// and notes the keys that its client may cache (tracking.go).
+//
 // TLS is spoken by two goroutines for each connection, which pass the plain bytes
 // to the loop through a pair of sockets.
 //
@@ -32,11 +35,13 @@
 //	    If that fails, the replies are taken back and the connection ends.
 //	Q2  Connections, subscriptions and blocked clients are used by the loop only.
 //	    Others send it functions (loop.post).
-//	Q3  A connection that is away reads and writes nothing.
+//	Q3  A connection that is away reads nothing, and writes only to push invalidations.
 //	Q4  Memory grows with what a client sent, never with what it announced, and within
 //	    the server's budget (memory.go).
 //	Q5  OOM means that nothing was changed (space.go).
 //	Q6  An EXEC changes one database, in one unit, or is refused (exec.go).
+//	Q7  After the reply with a tracked key, and after the key's next change, the client gets an
+//	    invalidation of it or of everything, or loses its connection (invalidate.go).
 //
 // # What it does not do
 //

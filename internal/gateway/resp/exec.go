@@ -293,7 +293,15 @@ func (c *conn) runMulti(p plan, changed *part) {
 		list, last = list[:n], list[n:]
 	}
 	done := false
-	body := func() { done = c.runUnit(p, changed, list) }
+	body := func() {
+		t := c.tracker
+		if t != nil && changed != nil {
+			t.beforeCommands(changed.tx, changed.o.DB)
+		}
+		if done = c.runUnit(p, changed, list); t != nil && changed != nil {
+			t.afterCommands(changed.o.DB)
+		}
+	}
 	then := func() {
 		if !done {
 			c.endMulti()

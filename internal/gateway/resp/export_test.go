@@ -102,6 +102,15 @@ func Usage() map[string]int {
 // AgeClients makes all connections an hour older.
 func (s *Server) AgeClients() { s.eachConn(func(c *conn) { c.born = c.born.Add(-time.Hour) }) }
 
+// TrackedBytes returns what the keys take that are remembered for clients.
+func (s *Server) TrackedBytes() int {
+	n := make(chan int, 1)
+	if !s.l.post(func() { n <- s.l.tracking.bytes }) {
+		return 0
+	}
+	return <-n
+}
+
 // Sealed returns a payload of our own format with its checksum.
 func Sealed(body string) string { return string(sealed([]byte(body))) }
 

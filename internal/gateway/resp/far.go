@@ -60,6 +60,8 @@ type guest struct {
 	DB    string `json:"db"`
 	Proto int    `json:"proto"`
 	Link  bool   `json:"link,omitempty"` // for the subscribers of the user (links.go)
+
+	tracking [][]byte // the first request, if the client tracks keys
 }
 
 // far is a client's session at the server that has its database open. What gathers is of
@@ -67,6 +69,11 @@ type guest struct {
 type far struct {
 	nc net.Conn
 	r  *bufio.Reader
+
+	// Of a session that tracks keys (fartracking.go); else nil.
+	replies chan []byte
+	ended   chan struct{} // closed when no more replies come
+	stale   bool          // it is to be left as soon as its requests are answered
 
 	writing sync.WaitGroup // for request, which may outlast a call of ask
 
@@ -82,6 +89,7 @@ type far struct {
 	unsafe   int          // the commands up to here include the last that must not run twice
 	scripts  []*script    // whose text is in request
 	mute     bool
+	reads    bool // it has commands whose replies the client may cache
 	blocking bool // it may wait for other clients
 	watching bool // keys are watched there
 }
@@ -100,6 +108,8 @@ func (s *Server) openAnywhere(life context.Context, g guest, create bool) (o ope
 		if f, err = there.begin(ctx, g); err == nil {
 			context.AfterFunc(life, func() { _ = f.nc.Close() })
 			return o, f, nil
+		} else if errors.Is(err, errNoTracking) {
+			return o, nil, err
 		}
 		select {
 		case <-time.After(pause):
@@ -122,7 +132,11 @@ func (e *Elsewhere) begin(ctx context.Context, g guest) (*far, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("greet the server of a database: %w", err), nc.Close())
 	}
-	return &far{nc: nc, r: bufio.NewReaderSize(nc, readSize)}, nil
+	f := &far{nc: nc, r: bufio.NewReaderSize(nc, readSize)}
+	if g.tracking != nil {
+		err = f.beginTracking(ctx, g.tracking)
+	}
+	return f, err
 }
 
 // readGuest reads what begin has sent.
@@ -145,6 +159,9 @@ func (c *conn) leaveFar() {
 	}
 	if c.far != nil && c.far.watching {
 		c.watched = append(c.watched, watch{}) // nobody knows what happens to these keys
+	}
+	if c.far != nil && c.tracker != nil {
+		c.tracker.loseRemote()
 	}
 	c.far = nil
 }
@@ -185,6 +202,7 @@ func (c *conn) forward(cmd *command, a [][]byte) {
 		return
 	}
 	f.add(c.withScript(cmd, a))
+	c.passCaching()
 	c.noteForwarded(cmd, a)
 	if (cmd.flags&(read|write) != read || runsLua(cmd)) && !cmd.waits(a) { // any script may publish
 		f.unsafe = len(f.starts)
@@ -214,6 +232,9 @@ func (f *far) add(a [][]byte) {
 // noteForwarded shows the command that was just added to monitors, and has it counted when it is answered.
 func (c *conn) noteForwarded(cmd *command, a [][]byte) {
 	c.far.ids[len(c.far.ids)-1] = cmd.idFor(a)
+	if t := c.tracker; t != nil && (cmd.flags&read != 0 || runsLua(cmd)) {
+		t.remote, c.far.reads = true, true
+	}
 	if len(c.l.monitors) > 0 {
 		c.show(cmd, a)
 	}
@@ -240,6 +261,7 @@ func (c *conn) sendFar() {
 	}
 	if f.blocking {
 		c.settleBeforeBlocking()
+		c.takesPushes = true
 	}
 	c.leaveFor(func() func() {
 		if f.answered == 0 && f.over() { // nothing was sent
@@ -278,7 +300,7 @@ func (c *conn) sendFar() {
 				c.takeBack(f, done)
 			default:
 				f.request, f.starts, f.skip, f.blocking, f.multi = f.request[:0], f.starts[:0], 0, false, nil
-				f.mixed, f.unsafe, f.scripts, f.ids = false, 0, nil, f.ids[:0]
+				f.mixed, f.unsafe, f.scripts, f.ids, f.reads = false, 0, nil, f.ids[:0], false
 				if cap(f.request) > keptRequestBytes {
 					f.request, f.starts, f.ids = nil, nil, nil
 				}
@@ -313,6 +335,14 @@ func (c *conn) takeBack(f *far, done int) {
 // over reports whether the other server has ended the session, which is all that it says
 // without being asked.
 func (f *far) over() (over bool) {
+	if f.ended != nil {
+		select {
+		case <-f.ended:
+			return true
+		default:
+			return false
+		}
+	}
 	t, ok := f.nc.(interface{ NetConn() net.Conn })
 	if !ok {
 		return false
@@ -361,7 +391,7 @@ func (f *far) ask() (out []byte, done int, more bool, err error) {
 		if i < f.skip {
 			n = 0
 		}
-		if out, err = appendReply(out, f.r); err != nil {
+		if out, err = f.appendNext(out); err != nil {
 			_ = f.nc.Close()
 			return out[:n], i, false, fmt.Errorf("the server that has the database open: %v: %w", err, atoll.ErrUnreachable)
 		}

@@ -20,7 +20,7 @@ func (q queued) runsAtGateway() bool { return !q.runsAtPrimary() || q.runsAtBoth
 
 // runsAtBoth reports whether a command matters to those after it, and after the transaction.
 func (q queued) runsAtBoth() bool {
-	return q.cmd.name == "select" || q.cmd.name == "script" && is(q.a[1], "load")
+	return q.cmd.name == "select" || q.cmd.name == "script" && is(q.a[1], "load") || q.cmd.name == "client" && is(q.a[1], "caching")
 }
 
 // refuseSplit ends a transaction if one of its other databases cannot be opened here. If that is
@@ -55,6 +55,7 @@ func (c *conn) execFar() {
 		return
 	}
 	f.add([][]byte{[]byte("MULTI")})
+	c.passCaching()
 	for _, q := range m.list {
 		if q.runsAtPrimary() {
 			f.add(c.withScript(q.cmd, q.a))

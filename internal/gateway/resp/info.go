@@ -245,6 +245,7 @@ func (l *loop) countClients() (n clientCounts) {
 			n.subscribed++
 		}
 	}
+	n.tracking = len(l.tracking.trackers)
 	return n
 }
 

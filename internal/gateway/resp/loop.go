@@ -50,6 +50,7 @@ type loop struct {
 	sources [2]*db.DB
 
 	monitors map[*conn]struct{}
+	tracking tracking
 
 	jobs    jobs
 	blocked map[*db.DB]*waiting
@@ -124,7 +125,7 @@ func newLoop(s *Server) (*loop, error) {
 	}
 	l := &loop{s: s, epoll: ep, wake: wake, buf: make([]byte, readSize), conns: make(map[int]*conn),
 		round: &round{}, blocked: make(map[*db.DB]*waiting), reads: make(chan func()), stopPatience: stopPatience,
-		monitors: make(map[*conn]struct{})}
+		monitors: make(map[*conn]struct{}), tracking: newTracking()}
 	l.jobs.tick.Store(true)
 	l.timer = time.AfterFunc(time.Hour, l.part)
 	l.reaper = time.AfterFunc(idleAfter/2, l.reap)
@@ -363,6 +364,7 @@ func (l *loop) noteOwed() {
 // another goroutine has become the loop meanwhile.
 func (l *loop) finish() bool {
 	l.serveBlocked()
+	l.pushInvalidations()
 	l.leave()
 	l.noteOwed()
 	r := l.round

@@ -181,6 +181,9 @@ func (c *conn) claimReply(name []byte, from int) bool {
 	default:
 		c.out = slices.Clone(c.out[:from])
 		c.reserve(n, func(err error) { m.refusal = err })
+		if t := c.tracker; t != nil {
+			t.cachingNext = t.caching
+		}
 		return false
 	}
 	return true

@@ -21,6 +21,7 @@ type multi struct {
 	bytes    int
 	bad      bool // a command was refused
 	running  bool
+	caching  bool     // it came after CLIENT CACHING
 	opened   []string // the databases that were opened for it
 	grew     bool     // a command has run that needs space
 	rerouted bool     // see refuseSplit
@@ -63,7 +64,7 @@ func (c *conn) multiStart(_ *db.Tx, _ [][]byte) {
 		c.fail("ERR MULTI calls can not be nested")
 		return
 	}
-	c.multi = &multi{}
+	c.multi = &multi{caching: c.tracker != nil && c.tracker.caching}
 	c.ok()
 }
 
@@ -112,6 +113,9 @@ func (c *conn) exec(_ *db.Tx, a [][]byte) {
 		c.forget()
 		c.fail("EXECABORT Transaction discarded because of previous errors.")
 		return
+	}
+	if c.tracker != nil {
+		c.tracker.caching = m.caching
 	}
 	if c.far != nil {
 		c.execFar()

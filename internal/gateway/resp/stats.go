@@ -125,7 +125,8 @@ func (cmd *command) idFor(a [][]byte) int {
 	return cmd.id
 }
 
-// execute runs a command that has all it needs, and counts it. tx is nil unless it uses a database.
+// execute runs a command that has all it needs, and tells statistics, monitors and tracking of it.
+// tx is nil unless it uses a database.
 func (c *conn) execute(cmd *command, tx *db.Tx, a [][]byte) {
 	stats := &c.stats().here.commands[cmd.idFor(a)]
 	stats.calls++
@@ -135,6 +136,9 @@ func (c *conn) execute(cmd *command, tx *db.Tx, a [][]byte) {
 	}
 	if cmd.flags&looksUp != 0 {
 		c.countLookups(cmd, tx, a)
+	}
+	if c.tracker != nil && cmd.flags&read != 0 {
+		c.tracker.remember(c, cmd, tx, a)
 	}
 	if stats.calls > timedFirst && stats.calls%timedEvery != 0 {
 		cmd.run(c, tx, a)

@@ -1,0 +1,381 @@
+package resp
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/medium/db"
+)
+
+// The loop hears of all changes of a tracked database from a feed, whoever makes them. An
+// invalidation need not wait until its change is durable, as the read that it causes will. But it
+// must not overtake the reply that it makes stale (Q7), so it is pending until the round ends.
+
+const (
+	// maxTrackedBytes bounds the keys that a server remembers for all clients. Beyond it, some keys
+	// of the client with the most are invalidated.
+	maxTrackedBytes = 32 << 20
+	trackedKeyBytes = 160 // what each takes beside its name, about
+
+	// maxPendingBytes bounds what waits for one client. Beyond it, everything is invalidated.
+	maxPendingBytes = 1 << 20
+	pendingKeyBytes = 32
+
+	// leaseCheck is how soon it is noticed that another server may have become the primary.
+	leaseCheck = 100 * time.Millisecond
+)
+
+// tracking is the loop's part in this.
+type tracking struct {
+	trackers map[*tracker]struct{}
+	dbs      map[*db.DB]*trackedDB
+	due      map[*tracker]struct{} // have something pending
+	bytes    int                   // of all trackers' keys
+}
+
+func newTracking() tracking {
+	return tracking{trackers: map[*tracker]struct{}{}, dbs: map[*db.DB]*trackedDB{}, due: map[*tracker]struct{}{}}
+}
+
+// trackedDB is a database whose keys some clients have cached.
+type trackedDB struct {
+	db         *db.DB
+	feed       *db.Feed
+	trackers   map[*tracker]struct{}
+	broadcasts map[*tracker]struct{} // of those
+	readers    map[string][]*tracker // by key
+	peak       int                   // see shrunk
+	quit       chan struct{}
+}
+
+// invalidations wait for a place between a client's replies.
+type invalidations struct {
+	keys  map[string]struct{}
+	bytes int
+	all   bool
+	moved bool // see pushMoved
+}
+
+func (p *invalidations) add(key string) {
+	if _, known := p.keys[key]; known || p.all {
+		return
+	}
+	if p.bytes += len(key) + pendingKeyBytes; p.bytes > maxPendingBytes {
+		p.all, p.keys = true, nil
+		return
+	}
+	if p.keys == nil {
+		p.keys = map[string]struct{}{}
+	}
+	p.keys[key] = struct{}{}
+}
+
+func (p *invalidations) merge(o invalidations) {
+	p.all = p.all || o.all
+	for key := range o.keys {
+		p.add(key)
+	}
+}
+
+func (p *invalidations) empty() bool { return !p.all && !p.moved && len(p.keys) == 0 }
+
+// attach makes a database the one that is tracked, in a turn of it.
+func (t *tracker) attach(tx *db.Tx, d *db.DB, as alias) {
+	l := t.c.l
+	t.lose()
+	on := l.tracking.dbs[d]
+	if on == nil {
+		on = &trackedDB{db: d, feed: tx.Listen(), trackers: map[*tracker]struct{}{}, broadcasts: map[*tracker]struct{}{},
+			readers: map[string][]*tracker{}, quit: make(chan struct{})}
+		l.tracking.dbs[d] = on
+		l.wg.Go(func() { on.watch(l) })
+	}
+	on.takeChanges(nil) // they are older
+	t.on, t.as, on.trackers[t] = on, as, struct{}{}
+	if t.broadcast {
+		on.broadcasts[t] = struct{}{}
+	}
+	t.endGap()
+}
+
+// endGap invalidates what was cached while a broadcast had no database.
+func (t *tracker) endGap() {
+	if t.gap {
+		t.gap = false
+		t.invalidateAll()
+	}
+}
+
+// watch wakes the loop when there is something to invalidate.
+func (on *trackedDB) watch(l *loop) {
+	defer on.feed.Close()
+	ticker := time.NewTicker(leaseCheck)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-on.quit:
+			return
+		case <-on.feed.C:
+			l.post(func() {})
+		case <-ticker.C:
+			if on.db.Err() != nil || !on.db.Durable(0) {
+				l.post(on.lose)
+			}
+		}
+	}
+}
+
+// lose ends the tracking of a database that this server may no longer answer for.
+func (on *trackedDB) lose() {
+	for t := range on.trackers {
+		t.lose()
+		t.c.l.again = append(t.c.l.again, t.c)
+	}
+}
+
+// lose is detach for a client that goes on tracking.
+func (t *tracker) lose() {
+	if t.on != nil && (t.broadcast || len(t.keys) > 0) {
+		t.gap = t.broadcast
+		t.invalidateAll()
+	}
+	t.detach()
+}
+
+// detach ends the tracking of a database of this server, if there is one.
+func (t *tracker) detach() {
+	on := t.on
+	if on == nil {
+		return
+	}
+	t.forgetAll()
+	delete(on.trackers, t)
+	delete(on.broadcasts, t)
+	if t.on = nil; len(on.trackers) == 0 {
+		close(on.quit)
+		delete(t.c.l.tracking.dbs, on.db)
+	}
+}
+
+// beforeCommands is called in the turn in which the client's next commands run.
+func (t *tracker) beforeCommands(tx *db.Tx, d *db.DB) {
+	if t.on != nil && t.on.db == d {
+		t.on.takeChanges(nil)
+	} else if c := t.c; t.broadcast && d != c.l.s.empty && c.multi == nil { // it may block, and so never come to keepTracking
+		t.attach(tx, d, alias{c.user, c.dbName})
+	}
+}
+
+// afterCommands is called in the same turn, so that all changes since are the client's own.
+func (t *tracker) afterCommands(d *db.DB) {
+	if t.noLoop && t.on != nil && t.on.db == d && t.c.l.held(d) != nil {
+		t.on.takeChanges(t)
+	}
+}
+
+// remember notes the keys that a command is about to read. c is the client, or its script.
+func (t *tracker) remember(c *conn, cmd *command, tx *db.Tx, a [][]byte) {
+	if t.ended || t.broadcast || t.optIn && !t.caching || t.optOut && t.caching || cmd.name == "watch" || runsLua(cmd) {
+		return
+	}
+	all, d := &c.l.tracking, c.db.DB
+	for _, name := range cmd.keysInPlace(a) {
+		if d == c.l.s.empty || len(name) > maxPendingBytes { // nobody would tell when the database is created
+			t.invalidate(string(name))
+			continue
+		}
+		if t.on == nil || t.on.db != d {
+			t.attach(tx, d, alias{c.user, c.dbName})
+		}
+		if _, known := t.keys[string(name)]; known {
+			continue
+		}
+		if t.keys == nil {
+			t.keys = map[string]struct{}{}
+		}
+		key, size := string(name), len(name)+trackedKeyBytes
+		t.keys[key], t.on.readers[key] = struct{}{}, append(t.on.readers[key], t)
+		t.peak, t.on.peak = max(t.peak, len(t.keys)), max(t.on.peak, len(t.on.readers))
+		if t.bytes, all.bytes = t.bytes+size, all.bytes+size; all.bytes > maxTrackedBytes {
+			all.evict()
+		}
+	}
+}
+
+// evict makes room, for more than one key since it looks at all clients.
+func (all *tracking) evict() {
+	const room = maxTrackedBytes / 128
+	for all.bytes > maxTrackedBytes-room {
+		largest := slices.MaxFunc(slices.Collect(maps.Keys(all.trackers)), func(a, b *tracker) int { return a.bytes - b.bytes })
+		for key := range largest.keys {
+			largest.forget(key)
+			if largest.invalidate(key); all.bytes <= maxTrackedBytes-room {
+				break
+			}
+		}
+	}
+}
+
+func (t *tracker) forget(key string) {
+	readers := t.on.readers
+	if readers[key] = slices.DeleteFunc(readers[key], func(o *tracker) bool { return o == t }); len(readers[key]) == 0 {
+		delete(readers, key)
+	}
+	t.dropKey(key)
+}
+
+// dropKey is the part of forget that concerns the tracker.
+func (t *tracker) dropKey(key string) {
+	delete(t.keys, key)
+	t.bytes -= len(key) + trackedKeyBytes
+	t.c.l.tracking.bytes -= len(key) + trackedKeyBytes
+}
+
+func (t *tracker) forgetAll() {
+	for key := range t.keys {
+		t.forget(key)
+	}
+}
+
+// takeChanges invalidates the keys that have changed; except for their writer, who may be nil. That
+// stays their reader, since it may have cached what it wrote.
+func (on *trackedDB) takeChanges(writer *tracker) {
+	events, lost := on.feed.Take()
+	if lost { // as after a flush
+		clear(on.readers)
+		for t := range on.trackers {
+			for key := range t.keys {
+				t.dropKey(key)
+			}
+			t.invalidateAll()
+		}
+		return
+	}
+	for _, e := range events {
+		told := func(t *tracker) bool { return t != writer || e.Class == 'x' }
+		for t := range on.broadcasts {
+			if told(t) && slices.ContainsFunc(t.prefixes, func(prefix string) bool { return strings.HasPrefix(e.Key, prefix) }) {
+				t.invalidate(e.Key)
+			}
+		}
+		readers := on.readers[e.Key]
+		delete(on.readers, e.Key)
+		for _, t := range readers {
+			if told(t) {
+				t.dropKey(e.Key)
+				t.invalidate(e.Key)
+			} else {
+				on.readers[e.Key] = []*tracker{t}
+			}
+		}
+	}
+}
+
+func (t *tracker) invalidate(key string) {
+	t.pending.add(key)
+	t.c.l.tracking.due[t] = struct{}{}
+}
+
+func (t *tracker) invalidateAll() {
+	t.pending.all, t.pending.keys, t.c.l.tracking.due[t] = true, nil, struct{}{}
+}
+
+// shrunk returns a map, or a copy if most of its entries have gone: a map keeps its memory. peak is
+// the most that it has had.
+func shrunk[V any](m map[string]V, peak *int) map[string]V {
+	const small = 64
+	if *peak <= small || len(m) > *peak/2 {
+		return m
+	}
+	*peak = len(m)
+	return maps.Collect(maps.All(m))
+}
+
+// pushInvalidations runs at the end of a round.
+func (l *loop) pushInvalidations() {
+	for d, on := range l.tracking.dbs {
+		on.takeChanges(nil)
+		if on.readers = shrunk(on.readers, &on.peak); d.Err() != nil {
+			on.lose()
+		}
+	}
+	for t := range l.tracking.due {
+		t.keys = shrunk(t.keys, &t.peak)
+		t.push()
+	}
+}
+
+// push sends what is pending, if it can be sent now. No command may be running.
+func (t *tracker) push() {
+	c, to, p := t.c, t.c, t.pending
+	if t.target != nil {
+		to = t.target
+	}
+	gone := to.closed || to != c && !c.mayRedirectTo(to)
+	if gone {
+		to = c // is told so
+	}
+	owed := to.away && !to.in || to.partlyAnswered() // replies that were made before may still be added
+	early := owed && to.away && to.takesPushes && to.used[0] == nil && len(to.owes) == 0
+	if !to.closed && (to.long.going != nil || owed && !early) {
+		return
+	}
+	if to == c && early && c.far != nil && c.far.reads {
+		t.ahead.merge(p)
+	} else {
+		p.merge(t.ahead)
+		t.ahead = invalidations{}
+	}
+	if t.pending = (invalidations{}); t.ahead.empty() {
+		delete(c.l.tracking.due, t)
+	}
+	if to.closed || p.empty() {
+		return
+	}
+	if t.broken = gone; t.send(to, p) && early {
+		to.flush()
+	}
+}
+
+// send adds invalidations to the output of a connection, and reports whether that takes them.
+func (t *tracker) send(to *conn, p invalidations) bool {
+	if to.proto == 2 && !to.relayed && (t.broken || t.target == nil || to.subs.count() == 0) || !to.hear() {
+		return false
+	}
+	switch keys := slices.Sorted(maps.Keys(p.keys)); {
+	case t.broken:
+		to.push(2)
+		to.text("tracking-redir-broken")
+		to.int(t.target.id)
+	case to.relayed:
+		to.pushToGateway(p, keys)
+	case p.all:
+		to.beginInvalidation()
+		to.null()
+	case t.broadcast:
+		to.pushKeys(keys)
+	default:
+		for i := range keys {
+			to.pushKeys(keys[i : i+1])
+		}
+	}
+	return true
+}
+
+func (c *conn) pushKeys(keys []string) {
+	c.beginInvalidation()
+	c.array(len(keys))
+	c.texts(keys...)
+}
+
+func (c *conn) beginInvalidation() {
+	if c.proto == 3 {
+		c.push(2)
+		c.text("invalidate")
+	} else {
+		c.push(3)
+		c.texts("message", "__redis__:invalidate")
+	}
+}
