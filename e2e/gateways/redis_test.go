@@ -8,10 +8,12 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 )
@@ -81,7 +83,10 @@ func (c *redisClient) read() (any, error) {
 		value := make([]byte, n+2)
 		_, err := io.ReadFull(c.in, value)
 		return string(value[:n]), err
-	case line[0] == '*':
+	case line[0] == '*' || line[0] == '>' || line[0] == '%':
+		if line[0] == '%' {
+			n *= 2
+		}
 		var list []any
 		for range n {
 			element, elementErr := c.read()
@@ -103,6 +108,41 @@ func (c *redisClient) get(context.Context) (string, error) {
 }
 
 func (c *redisClient) close() { _ = c.conn.Close() }
+
+// redisCache returns a step for after each change of a database's primary. It checks that a client
+// which only waits has been told to empty its cache.
+func redisCache(t *testing.T, at target) func() {
+	if os.Getenv(entryProgram)+os.Getenv(primaryProgram) != "" {
+		return func() {} // they may not track keys
+	}
+	c, err := dialRedis(t.Context(), at)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.close)
+	const invalidAll = "[invalidate ]"
+	do := func(command ...string) {
+		_ = c.conn.SetDeadline(time.Now().Add(patience))
+		reply, err := c.do(command...)
+		for err == nil && fmt.Sprint(reply) == invalidAll {
+			reply, err = c.read()
+		}
+		if err != nil {
+			t.Fatalf("%s: %v", command, err)
+		}
+	}
+	do("HELLO", "3")
+	do("SELECT", at.medium)
+	do("CLIENT", "TRACKING", "on")
+	do("EXISTS", "cached")
+	return func() {
+		_ = c.conn.SetDeadline(time.Now().Add(patience))
+		if push, err := c.read(); fmt.Sprint(push) != invalidAll || err != nil {
+			t.Fatalf("a client with a cache got %v, %v", push, err)
+		}
+		do("EXISTS", "cached")
+	}
+}
 
 // redisSessionCommands do not use the selected database.
 var redisSessionCommands = strings.Fields(`acl auth bgsave client command config discard echo exec flushall hello

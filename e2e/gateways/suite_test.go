@@ -129,15 +129,19 @@ func TestConformance(t *testing.T) {
 	step("other users", (*gateway).otherUsers)
 	step("request size", (*gateway).requestSize)
 	step("connections", (*gateway).connections)
+	cacheEmptied := redisCache(t, all["redis"].target(c.entry, c.owner))
 	step("primary moves", func(g *gateway, t *testing.T) { g.moveTo(t, c.b) })
+	cacheEmptied()
 
 	c.b.signal(syscall.SIGSTOP)
 	step("primary freezes", (*gateway).recover)
+	cacheEmptied()
 	c.b.signal(syscall.SIGCONT)
 
 	step("primary moves back", func(g *gateway, t *testing.T) { g.moveTo(t, c.a) })
 	c.a.kill()
 	step("primary dies", (*gateway).recover)
+	cacheEmptied()
 
 	step("primary moves again", func(g *gateway, t *testing.T) { g.moveTo(t, c.b) })
 	for _, g := range all {

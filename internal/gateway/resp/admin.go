@@ -602,6 +602,7 @@ func defaultConfig(maxClients int) map[string]string {
 		"client-output-buffer-limit": "normal 268435456 0 0 pubsub 33554432 0 0", "requirepass": "", "io-threads": "1", "cluster-enabled": "no",
 		"auto-aof-rewrite-percentage": "100", "aof-use-rdb-preamble": "yes", "rdbcompression": "yes", "close-on-oom": "yes", "maxmemory-clients": "0",
 		"appendfilename": "", "repl-diskless-sync": "yes", "repl-diskless-sync-delay": "0", "loglevel": "notice", "unixsocket": "", "tcp-backlog": "511",
+		"tracking-table-max-keys": "1000000",
 	}
 }
 

@@ -256,7 +256,7 @@ func (on *trackedDB) takeChanges(writer *tracker) {
 	for _, e := range events {
 		told := func(t *tracker) bool { return t != writer || e.Class == 'x' }
 		for t := range on.broadcasts {
-			if told(t) && slices.ContainsFunc(t.prefixes, func(prefix string) bool { return strings.HasPrefix(e.Key, prefix) }) {
+			if told(t) && t.prefixOf(e.Key) >= 0 {
 				t.invalidate(e.Key)
 			}
 		}
@@ -271,6 +271,11 @@ func (on *trackedDB) takeChanges(writer *tracker) {
 			}
 		}
 	}
+}
+
+// prefixOf returns which of a broadcast's prefixes a key has; -1 if none.
+func (t *tracker) prefixOf(key string) int {
+	return slices.IndexFunc(t.prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 }
 
 func (t *tracker) invalidate(key string) {
@@ -354,8 +359,15 @@ func (t *tracker) send(to *conn, p invalidations) bool {
 	case p.all:
 		to.beginInvalidation()
 		to.null()
-	case t.broadcast:
-		to.pushKeys(keys)
+	case t.broadcast: // one message for each prefix, whose keys are neighbors
+		for len(keys) > 0 {
+			prefix, n := t.prefixes[max(t.prefixOf(keys[0]), 0)], 1
+			for n < len(keys) && strings.HasPrefix(keys[n], prefix) {
+				n++
+			}
+			to.pushKeys(keys[:n])
+			keys = keys[n:]
+		}
 	default:
 		for i := range keys {
 			to.pushKeys(keys[i : i+1])

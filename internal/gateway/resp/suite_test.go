@@ -38,9 +38,7 @@ var suite = []struct {
 	{"unit/type/set", 94, 94, nil},
 	{"unit/type/zset", 270, 270, nil},
 	{"unit/type/stream", 63, 63, nil},
-	{"unit/type/stream-cgroups", 48, 47, map[string]string{
-		"XGROUP DESTROY should unblock XREADGROUP with -NOGROUP": "counts errors by INFO",
-	}},
+	{"unit/type/stream-cgroups", 48, 48, nil},
 	{"unit/expire", 56, 56, nil},
 	{"unit/scan", 17, 17, nil},
 	{"unit/keyspace", 52, 52, nil},
@@ -60,7 +58,7 @@ var suite = []struct {
 	{"unit/dump", 9, 8, map[string]string{"MIGRATE cached connections are released after some time": "wants MIGRATE to keep its connection"}},
 	{"unit/pubsub", 29, 29, nil},
 	{"unit/quit", 3, 3, nil},
-	{"unit/scripting", 186, 162, map[string]string{
+	{"unit/scripting", 186, 164, map[string]string{
 		"Timedout read-only scripts can be killed by SCRIPT KILL":                     "wants BUSY after lua-time-limit",
 		"Timedout read-only scripts can be killed by SCRIPT KILL even when use pcall": "wants BUSY after lua-time-limit",
 		"Timedout script does not cause a false dead client":                          "wants BUSY after lua-time-limit",
@@ -74,8 +72,6 @@ var suite = []struct {
 		"not enough good replicas":                                                    "min-replicas-to-write",
 		"reject script do not cause a Lua stack leak":                                 "maxmemory",
 		"Consistent eval error reporting":                                             "maxmemory",
-		"LUA redis.error_reply API":                                                   "counts errors by INFO",
-		"LUA redis.error_reply API with empty string":                                 "counts errors by INFO",
 	}},
 	{"unit/functions", 86, 81, map[string]string{
 		"FUNCTION - test function kill":                                 "wants BUSY after lua-time-limit",
