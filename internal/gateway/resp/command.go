@@ -239,6 +239,10 @@ func (s *Server) keep(user, name string, o opened) {
 		if o.DB == s.empty && old.DB != s.empty && old.DB.Err() == nil { // it was created after the look
 			return
 		}
+		if o.DB == s.empty && old.DB == s.empty { // as at every INFO, which must not visit all clients for each
+			*old = o
+			return
+		}
 		s.countExpired(key, old)
 		for _, c := range s.l.conns {
 			if c.db == old {
