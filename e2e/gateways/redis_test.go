@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"net"
@@ -112,8 +113,8 @@ func (c *redisClient) close() { _ = c.conn.Close() }
 // redisCache returns a step for after each change of a database's primary. It checks that a client
 // which only waits has been told to empty its cache.
 func redisCache(t *testing.T, at target) func() {
-	if os.Getenv(entryProgram)+os.Getenv(primaryProgram) != "" {
-		return func() {} // they may not track keys
+	if os.Getenv(entryProgram)+os.Getenv(primaryProgram) != "" || strings.Contains(flag.Lookup("test.run").Value.String(), "/") {
+		return func() {} // they may not track keys, or steps are left out
 	}
 	c, err := dialRedis(t.Context(), at)
 	if err != nil {

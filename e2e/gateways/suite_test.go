@@ -139,6 +139,7 @@ func TestConformance(t *testing.T) {
 	c.b.signal(syscall.SIGCONT)
 
 	step("primary moves back", func(g *gateway, t *testing.T) { g.moveTo(t, c.a) })
+	cacheEmptied()
 	c.a.kill()
 	step("primary dies", (*gateway).recover)
 	cacheEmptied()

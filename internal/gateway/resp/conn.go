@@ -417,10 +417,13 @@ func (c *conn) leaveFor(work func() func()) {
 		marks = c.l.round.marksOf(c)
 	}
 	c.away = true
-	base := c.base
+	base, settles := c.base, c.takesPushes && c.used[0] != nil
 	c.l.wg.Go(func() {
 		var then func()
 		err := wait(marks)
+		if err == nil && settles { // or invalidations would wait for the end of work
+			c.l.post(c.settled)
+		}
 		if err == nil {
 			then = work()
 		}
@@ -445,7 +448,7 @@ func (c *conn) leaveFor(work func() func()) {
 			if c.in && c.used[0] == nil { // the work is done and its reply stands
 				c.base = len(c.out)
 			}
-			if c.tracker != nil { // it may be away again before the round ends
+			if c.tracker != nil && c.tracker.target == nil { // it may be away again before the round ends
 				c.tracker.push()
 			}
 			c.sendFar()

@@ -32,7 +32,8 @@
 // # Invariants
 //
 //	Q1  No reply leaves before everything that it can have seen is durable.
-//	    If that fails, the replies are taken back and the connection ends.
+//	    If that fails, the replies are taken back and the connection ends. Lines of MONITOR and
+//	    invalidations are no replies: they may tell of what does not last.
 //	Q2  Connections, subscriptions and blocked clients are used by the loop only.
 //	    Others send it functions (loop.post).
 //	Q3  A connection that is away reads nothing, and writes only to push invalidations.

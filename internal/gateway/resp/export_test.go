@@ -111,6 +111,15 @@ func (s *Server) TrackedBytes() int {
 	return <-n
 }
 
+// Lapse acts as if the server could not answer for its databases for a moment.
+func (s *Server) Lapse() {
+	s.l.post(func() {
+		for _, on := range s.l.tracking.dbs {
+			on.lose()
+		}
+	})
+}
+
 // Sealed returns a payload of our own format with its checksum.
 func Sealed(body string) string { return string(sealed([]byte(body))) }
 

@@ -75,6 +75,9 @@ type far struct {
 	ended   chan struct{} // closed when no more replies come
 	stale   bool          // it is to be left as soon as its requests are answered
 
+	// untracked says that the primary is of an older release and tracks no keys, so none may be cached.
+	untracked bool
+
 	writing sync.WaitGroup // for request, which may outlast a call of ask
 
 	request  []byte
@@ -108,8 +111,6 @@ func (s *Server) openAnywhere(life context.Context, g guest, create bool) (o ope
 		if f, err = there.begin(ctx, g); err == nil {
 			context.AfterFunc(life, func() { _ = f.nc.Close() })
 			return o, f, nil
-		} else if errors.Is(err, errNoTracking) {
-			return o, nil, err
 		}
 		select {
 		case <-time.After(pause):
@@ -283,6 +284,9 @@ func (c *conn) sendFar() {
 			}
 			if f.mute {
 				c.out = c.out[:from]
+			}
+			if f.untracked && f.reads && c.tracker != nil {
+				c.tracker.invalidateAll()
 			}
 			if done > 0 {
 				c.retries = 0

@@ -24,8 +24,6 @@ const (
 // cachingMark is a request without a reply: the one that follows came after CLIENT CACHING.
 const cachingMark = "atoll-caching"
 
-var errNoTracking = errors.New("the database's primary refuses CLIENT TRACKING, as servers of an older release do")
-
 // request returns what begins the same tracking at the primary; nil for no tracker.
 func (t *tracker) request() [][]byte {
 	if t == nil {
@@ -52,10 +50,11 @@ func (f *far) beginTracking(ctx context.Context, request [][]byte) error {
 	switch {
 	case !stop() || err != nil:
 		err = fmt.Errorf("begin to track keys: %v: %w", errors.Join(err, ctx.Err()), atoll.ErrUnreachable)
-	case reply[0] != '+':
-		err = fmt.Errorf("%w: %s", errNoTracking, bytes.TrimSpace(reply[1:]))
-	default:
+	case reply[0] == '+' || bytes.Contains(reply, []byte("is not supported")):
+		f.untracked = reply[0] != '+'
 		return nil
+	default:
+		err = fmt.Errorf("begin to track keys: %s: %w", bytes.TrimSpace(reply[1:]), atoll.ErrUnavailable)
 	}
 	_ = f.nc.Close() // there is a worse error
 	return err
@@ -68,6 +67,9 @@ func (t *tracker) receiveFar(life context.Context, f *far) {
 		t.lose() // what it had here
 		t.remote = true
 		t.endGap()
+	}
+	if f.untracked {
+		return
 	}
 	f.replies, f.ended = make(chan []byte), make(chan struct{})
 	inLoop := func(push [][]byte) {
@@ -144,7 +146,7 @@ func (t *tracker) loseRemote() {
 // passCaching puts a cachingMark before the request that was just added, if it needs one. If the
 // request is taken back, this server reads the mark too.
 func (c *conn) passCaching() {
-	if f := c.far; c.tracker != nil && c.tracker.caching {
+	if f := c.far; c.tracker != nil && c.tracker.caching && !f.untracked {
 		f.request = slices.Insert(f.request, f.starts[len(f.starts)-1], appendRequest(nil, []byte(cachingMark))...)
 	}
 }

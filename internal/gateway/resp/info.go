@@ -279,7 +279,7 @@ func (c *conn) statsInfo(v *survey) string {
 	s, u, t := c.l.s, c.stats(), c.shownTally()
 	keys, hub := u.keys.plus(u.offset), s.hub(c.user)
 	return fmt.Sprintf("total_connections_received:%d\r\ntotal_commands_processed:%d\r\nrejected_connections:%d\r\nexpired_keys:%d\r\nevicted_keys:0\r\n"+
-		"keyspace_hits:%d\r\nkeyspace_misses:%d\r\npubsub_channels:%d\r\npubsub_patterns:%d\r\ntotal_error_replies:%d\r\natoll_databases_unknown:%d\r\n",
+		"keyspace_hits:%d\r\nkeyspace_misses:%d\r\npubsub_channels:%d\r\npubsub_patterns:%d\r\ntotal_error_replies:%d\r\ndatabases_unknown:%d\r\n",
 		s.total.Load(), t.calls(), s.rejected, keys.expired, keys.hits, keys.misses, len(hub.channels), len(hub.patterns), t.errors, v.missing)
 }
 

@@ -116,7 +116,7 @@ func TestInfoLikeRedis(t *testing.T) {
 				ours.runAll(countedAtPrimary)
 				ours.wantInfo(wantMore, fields...)
 			}
-			ours.wantInfo("atoll_databases_unknown:0", "atoll_databases")
+			ours.wantInfo("databases_unknown:0", "databases")
 			_, line, _ := strings.Cut(ours.do("INFO", "keyspace"), "avg_ttl=")
 			if ttl, _ := strconv.Atoi(strings.Fields(line)[0]); ttl > 1_500_000 || ttl < 1_000_000 {
 				t.Errorf("avg_ttl is %d, want nearly 1500 s", ttl)
@@ -157,7 +157,7 @@ func TestInfoOpensDatabases(t *testing.T) {
 	c := dial(t, addr)
 	c.runAll("SELECT 2\nSET k v EX 1000\nSELECT 0")
 	all.server.Idle()
-	c.wantInfo("atoll_databases_unknown:1\ndb2:keys=1,expires=1", "db", "atoll_databases")
+	c.wantInfo("databases_unknown:1\ndb2:keys=1,expires=1", "db", "databases")
 
 	// That db0 was not there for INFO does not hold for the next read.
 	made, err := all.open(t.Context(), "", "db0", true)

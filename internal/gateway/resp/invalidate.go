@@ -23,6 +23,10 @@ const (
 	maxPendingBytes = 1 << 20
 	pendingKeyBytes = 32
 
+	// maxBroadcastWork bounds the changes at once times the broadcasts that they are matched with, as
+	// that holds up the loop. Beyond it, those invalidate everything.
+	maxBroadcastWork = 100_000
+
 	// leaseCheck is how soon it is noticed that another server may have become the primary.
 	leaseCheck = 100 * time.Millisecond
 )
@@ -253,9 +257,16 @@ func (on *trackedDB) takeChanges(writer *tracker) {
 		}
 		return
 	}
+	broadcasts := on.broadcasts
+	if len(events)*len(broadcasts) > maxBroadcastWork {
+		for t := range broadcasts {
+			t.invalidateAll()
+		}
+		broadcasts = nil
+	}
 	for _, e := range events {
 		told := func(t *tracker) bool { return t != writer || e.Class == 'x' }
-		for t := range on.broadcasts {
+		for t := range broadcasts {
 			if told(t) && t.prefixOf(e.Key) >= 0 {
 				t.invalidate(e.Key)
 			}
@@ -275,7 +286,16 @@ func (on *trackedDB) takeChanges(writer *tracker) {
 
 // prefixOf returns which of a broadcast's prefixes a key has; -1 if none.
 func (t *tracker) prefixOf(key string) int {
-	return slices.IndexFunc(t.prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
+	if t.prefixes[0] == "" { // the only one that may overlap with others
+		return 0
+	}
+	i, found := slices.BinarySearch(t.prefixes, key)
+	if found {
+		return i
+	} else if i > 0 && strings.HasPrefix(key, t.prefixes[i-1]) {
+		return i - 1
+	}
+	return -1
 }
 
 func (t *tracker) invalidate(key string) {
@@ -327,7 +347,11 @@ func (t *tracker) push() {
 	if !to.closed && (to.long.going != nil || owed && !early) {
 		return
 	}
-	if to == c && early && c.far != nil && c.far.reads {
+	overtakes := early && c.far != nil && c.far.reads
+	if to != c {
+		overtakes = !c.closed && (c.away || c.partlyAnswered()) && (c.far == nil || c.far.reads || len(c.out) > c.sent)
+	}
+	if overtakes {
 		t.ahead.merge(p)
 	} else {
 		p.merge(t.ahead)
@@ -339,7 +363,12 @@ func (t *tracker) push() {
 	if to.closed || p.empty() {
 		return
 	}
-	if t.broken = gone; t.send(to, p) && early {
+	if to != c && c.in && !c.away && !to.away { // so that it leaves with the client's replies
+		c.l.sources = c.used
+	}
+	t.broken = gone
+	sent := t.send(to, p)
+	if c.l.sources = [2]*db.DB{}; sent && early {
 		to.flush()
 	}
 }

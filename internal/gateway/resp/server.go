@@ -129,6 +129,7 @@ func New(o Options) (*Server, error) {
 	s.scripts = newScripts(s)
 	s.mu.listeners = make(map[net.Listener]struct{})
 	s.commands, s.commandsByID = commandTable()
+	s.nextID.Store(rand.Int64N(1<<20) << 32) // so that REDIRECT refuses the id of another server's client
 	s.retired.here = s.newTally()
 	s.runID = fmt.Sprintf("%016x%016x%08x", rand.Uint64(), rand.Uint64(), rand.Uint32())
 	s.config = defaultConfig(s.o.MaxClients)

@@ -26,8 +26,8 @@ const (
 type trackingOptions struct {
 	broadcast, optIn, optOut, noLoop bool
 
-	prefixes []string
-	target   *conn // of REDIRECT; nil without
+	prefixes []string // sorted; a broadcast has at least one
+	target   *conn    // of REDIRECT; nil without
 }
 
 // tracker is the tracking of one client.
@@ -249,6 +249,16 @@ func (c *conn) trackingInfo() {
 // selected database although the client may never use it, so the client may be away afterwards.
 func (c *conn) keepTracking() {
 	t := c.tracker
+	lacks := t.broadcast && t.on == nil && !c.l.now.Before(t.attachAt)
+	if lacks && c.wait != nil && !c.away { // it cannot go away, and has its database open
+		if tx := c.l.tryTurn(c.wait.db); tx != nil {
+			t.attach(tx, c.wait.db, alias{c.user, c.dbName})
+		} else {
+			t.attachAfter(farPause)
+		}
+	} else if lacks && c.far != nil && c.far.untracked {
+		t.attachFailed(atoll.ErrUnsupported)
+	}
 	if c.stopped() {
 		return
 	}

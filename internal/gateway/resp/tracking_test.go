@@ -167,6 +167,36 @@ func TestTrackingBehindBlocking(t *testing.T) {
 	}
 }
 
+// So it is if invalidations go to another connection.
+func TestTrackingRedirectBehindBlocking(t *testing.T) {
+	servers := startCluster(t, 2)
+	writer, target := servers.dial(0, "alice"), servers.tracking(1)
+	id := target.do("CLIENT", "ID")[1:]
+	c := servers.tracking(1, "REDIRECT", id)
+	c.want("+OK", "SET", "k", "old")
+	if _, err := io.WriteString(c, encode("GET", "k")+encode("BLPOP", "queue", "0")); err != nil {
+		t.Fatal(err)
+	}
+	awaitCondition(t, "it blocks", func() bool { return strings.Contains(writer.do("INFO", "clients"), "blocked_clients:1\r") })
+	writer.want("+OK", "SET", "k", "new")
+	target.hears("[invalidate [k]]")
+	writer.want(":1", "RPUSH", "queue", "x")
+	c.hears("old", "[queue x]")
+	target.hears("[invalidate [k]]")
+}
+
+// A broadcast goes on after a lapse of the lease, although its client is blocked.
+func TestTrackingAfterLapse(t *testing.T) {
+	servers := startCluster(t, 1)
+	writer, c := servers.dial(0, "alice"), servers.tracking(0, "BCAST")
+	c.send("BLPOP", "queue", "0")
+	awaitCondition(t, "it blocks", func() bool { return strings.Contains(writer.do("INFO", "clients"), "blocked_clients:1\r") })
+	servers.first.server.Lapse()
+	c.hears(invalidAll, invalidAll) // when it is lost, and when it is back
+	writer.want("+OK", "SET", "k", "1")
+	c.hears("[invalidate [k]]")
+}
+
 func TestTrackingRedirect(t *testing.T) {
 	for server := range 2 {
 		servers := startCluster(t, 2)
@@ -272,16 +302,18 @@ func TestTrackingAtOlderPrimary(t *testing.T) {
 		}
 		defer conn.Close()
 		for lines := bufio.NewScanner(conn); lines.Scan(); {
-			if lines.Text() == "on" {
-				_, _ = io.WriteString(conn, "-ERR CLIENT TRACKING is not supported by Atoll\r\n") // the client would miss it
-			}
+			replies := map[string]string{"on": "-ERR CLIENT TRACKING is not supported by Atoll\r\n", "k": "$1\r\nv\r\n"}
+			_, _ = io.WriteString(conn, replies[lines.Text()]) // the client would miss it
 		}
 	})
 	servers.mu.Lock()
 	servers.next = older
 	servers.mu.Unlock()
-	if reply := servers.tracking(1).do("GET", "k"); !strings.Contains(reply, "older release") {
-		t.Errorf("GET: %s", reply)
+	c := servers.tracking(1)
+	defer c.Close()
+	for range 2 {
+		c.want("v", "GET", "k")
+		c.hears(invalidAll)
 	}
 }
 
@@ -310,7 +342,21 @@ func TestTrackingIsBounded(t *testing.T) {
 	}
 	all.want("-ERR a client can track 256 prefixes, of 64 KiB together", many...)
 	all.runAll("HELLO 3\nCLIENT TRACKING on BCAST")
-	modest.do("EVAL", "for i = 1, 2000 do redis.call('set', i .. ('x'):rep(1000), 1) end", "0")
+	long := []string{"MSET"}
+	for i := range 11 {
+		long = append(long, fmt.Sprint(i, strings.Repeat("x", 100<<10)), "1")
+	}
+	modest.want("+OK", long...)
+	all.hears(invalidAll)
+
+	short := []string{"MSET"} // which 100 broadcasts are too many for
+	for i := range 1001 {
+		short = append(short, fmt.Sprint(i), "1")
+	}
+	for range 99 {
+		dial(t, addr).want("+OK", "CLIENT", "TRACKING", "on", "BCAST")
+	}
+	modest.want("+OK", short...)
 	all.hears(invalidAll)
 }
 
