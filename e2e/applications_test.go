@@ -20,6 +20,7 @@ import (
 type application struct {
 	name     string
 	jobs     io.Writer
+	given    atomic.Int64 // jobs
 	out, log syncBuffer
 }
 
@@ -61,10 +62,12 @@ func startApplication(t *testing.T, interpreter, file string, env []string, port
 	return a
 }
 
-// missing lists the jobs below n that are not done.
-func (a *application) missing(n int) (jobs []int) {
+func (a *application) losesPops() bool { return a.name == "sidekiq" || a.name == "rq" }
+
+// missing lists the jobs that are not done.
+func (a *application) missing() (jobs []int64) {
 	out := a.out.String()
-	for job := range n {
+	for job := range a.given.Load() {
 		if !strings.Contains(out, fmt.Sprintf("done %d\n", job)) {
 			jobs = append(jobs, job)
 		}
@@ -98,16 +101,17 @@ func TestRedisApplications(t *testing.T) {
 		ports = append(ports[1:], ports[0])
 	}
 
-	jobs := 0
+	var withhold atomic.Bool
 	during := func(what string, fault func()) {
 		stop, stopped := make(chan struct{}), make(chan struct{})
 		go func() {
 			defer close(stopped)
 			for tick := time.Tick(250 * time.Millisecond); ; {
 				for _, a := range apps {
-					fmt.Fprintln(a.jobs, jobs) // a producer that has ended is reported elsewhere
+					if !withhold.Load() || !a.losesPops() {
+						fmt.Fprintln(a.jobs, a.given.Add(1)-1) // a producer that has ended is reported elsewhere
+					}
 				}
-				jobs++
 				select {
 				case <-stop:
 					return
@@ -119,20 +123,20 @@ func TestRedisApplications(t *testing.T) {
 		fault()
 		close(stop)
 		<-stopped
-		behind := func(a *application) bool { return len(a.missing(jobs)) > 0 }
+		behind := func(a *application) bool { return len(a.missing()) > 0 }
 		begin := time.Now()
 		for slices.ContainsFunc(apps, behind) && time.Since(begin) < patience && !t.Failed() {
 			time.Sleep(100 * time.Millisecond)
 		}
 		for _, a := range apps {
 			if behind(a) {
-				t.Errorf("%s: %s has not done jobs %v", what, a.name, a.missing(jobs))
+				t.Errorf("%s: %s has not done jobs %v", what, a.name, a.missing())
 			}
 		}
 		if t.Failed() {
 			t.FailNow()
 		}
-		t.Logf("%s: all %d jobs of each application are done %v later", what, jobs, time.Since(begin).Round(100*time.Millisecond))
+		t.Logf("%s: all jobs (%d of %s) are done %v later", what, apps[0].given.Load(), apps[0].name, time.Since(begin).Round(100*time.Millisecond))
 	}
 
 	during("no fault", func() {})
@@ -149,7 +153,14 @@ func TestRedisApplications(t *testing.T) {
 			if s == nil {
 				t.Fatal("the database has no primary")
 			}
+			// Sidekiq and RQ lose a job whose pop a dying primary does not answer, also with Redis.
+			// So they get none from just before the kill until just after it.
+			withhold.Store(true)
+			for _, a := range apps {
+				eventually(t, a.name+" to catch up", func() bool { return !a.losesPops() || len(a.missing()) == 0 })
+			}
 			s.kill()
+			withhold.Store(false)
 			eventually(t, "another server is the primary", func() bool {
 				next := c.primaryOfDatabase("db0")
 				return next != nil && next != s

@@ -103,7 +103,12 @@ func (c *conn) ready(events uint32) {
 	if events&(unix.EPOLLIN|unix.EPOLLHUP|unix.EPOLLRDHUP|unix.EPOLLERR) != 0 && !c.closed {
 		c.more = true
 		c.half = c.half || events&(unix.EPOLLHUP|unix.EPOLLRDHUP|unix.EPOLLERR) != 0
-		if c.half && (c.wait != nil || c.away && c.far != nil && c.far.blocking) {
+		if c.half && c.wait != nil { // replies to earlier commands may still be wanted
+			c.unblock()
+			c.leave()
+			return
+		}
+		if c.half && c.away && c.far != nil && c.far.blocking {
 			c.close()
 			return
 		}

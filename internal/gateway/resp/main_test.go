@@ -3,6 +3,7 @@ package resp_test
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -91,9 +92,12 @@ func start(t testing.TB, o resp.Options, peers ...net.Listener) (addr string, s 
 			t.Error(err)
 		}
 		for range cap(done) {
-			if err := <-done; err != nil {
+			if err := <-done; err != nil && !errors.Is(err, atoll.ErrClosed) { // Close may come before Serve
 				t.Error(err)
 			}
+		}
+		for _, ln := range append([]net.Listener{ln}, peers...) {
+			ln.Close()
 		}
 		s.close()
 	})

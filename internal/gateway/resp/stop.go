@@ -31,7 +31,7 @@ func (l *loop) mayEnd() bool {
 		return false
 	}
 	for _, c := range l.conns {
-		if c.away && l.stopPatience > 0 {
+		if (c.away || c.sent < len(c.out)) && l.stopPatience > 0 {
 			return false
 		}
 	}

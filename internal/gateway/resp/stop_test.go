@@ -49,7 +49,8 @@ func TestStopLosesNoElement(t *testing.T) {
 			defer release()
 			pause := func() { close(written); <-resume }
 			primary.pause.Store(&pause)
-			pusher.send("RPUSH", "jobs", "one")
+			element := strings.Repeat("x", 6<<20) // more than a socket takes at once
+			pusher.send("RPUSH", "jobs", element)
 			<-written
 			awaitCondition(t, "the pop", func() bool { return strings.Count(observer.do("CLIENT", "LIST"), "flags=b") == 1 })
 
@@ -59,11 +60,38 @@ func TestStopLosesNoElement(t *testing.T) {
 				t.Errorf("the client that still waited got %q, %v", rest, err)
 			}
 			release()
-			served.wantNext("[jobs one]")
+			if got := served.reply(false); got != "[jobs "+element+"]" {
+				t.Errorf("the client that was served got %.50s", got)
+			}
 			pusher.wantNext(":1")
 			if err := <-closed; err != nil {
 				t.Error(err)
 			}
 		})
 	}
+}
+
+// A server that forwards closes its side when it stops. The primary then ends a wait, and
+// still answers what came before it.
+func TestHalfCloseKeepsEarlierReplies(t *testing.T) {
+	s := startScarce(t)
+	popper, observer := dial(t, s.addr), dial(t, s.addr)
+	popper.want(":1", "RPUSH", "jobs", "one")
+	written, resume := make(chan struct{}), make(chan struct{})
+	release := sync.OnceFunc(func() { close(resume) })
+	defer release()
+	pause := func() { close(written); <-resume }
+	s.pause.Store(&pause)
+	if _, err := io.WriteString(popper, encode("LPOP", "jobs")+encode("BLPOP", "other", "0")); err != nil {
+		t.Fatal(err)
+	}
+	<-written
+	waits := func() bool { return strings.Contains(observer.do("CLIENT", "LIST"), "flags=b") }
+	awaitCondition(t, "the wait", waits)
+	if err := popper.Conn.(*net.TCPConn).CloseWrite(); err != nil {
+		t.Fatal(err)
+	}
+	awaitCondition(t, "its end", func() bool { return !waits() })
+	release()
+	popper.wantNext("one")
 }
