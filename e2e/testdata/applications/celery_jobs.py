@@ -3,7 +3,8 @@
 import sys
 import time
 
-from celery import Celery
+import redis
+from celery import Celery, exceptions
 
 role, port = sys.argv[1:3]
 url = f"redis://127.0.0.1:{port}/0"
@@ -23,7 +24,7 @@ def submit(n):
     while True:
         try:
             return double.delay(n).get(timeout=20)
-        except Exception as e:
+        except (exceptions.TimeoutError, exceptions.OperationalError, redis.ConnectionError) as e:
             print("retry", n, repr(e), file=sys.stderr, flush=True)
             time.sleep(0.2)
 
