@@ -62,6 +62,7 @@ type loop struct {
 		done bool
 	}
 	leading atomic.Uint64 // the sync that the leader waits for; 0 if for none
+	parting sync.Mutex    // keeps the old leader in wg until part has started the next
 	syncs   uint64
 	timer   *time.Timer
 	reaper  *time.Timer
@@ -394,6 +395,8 @@ func (l *loop) finish() bool {
 	l.timer.Reset(partAfter)
 	err := wait(open)
 	if !l.leading.CompareAndSwap(id, 0) {
+		l.parting.Lock()
+		defer l.parting.Unlock()
 		l.post(func() { l.back(r, err) })
 		return false
 	}
@@ -409,6 +412,8 @@ func (l *loop) finish() bool {
 // part makes another goroutine the loop, when the one that was is still waiting
 // for a disk. It runs when the timer fires.
 func (l *loop) part() {
+	l.parting.Lock()
+	defer l.parting.Unlock()
 	id := l.leading.Load()
 	if id == 0 || !l.leading.CompareAndSwap(id, 0) {
 		return
