@@ -18,7 +18,7 @@ func TestFull(t *testing.T) {
 	anna, _ := p.user("anna")
 	mid := p.text("MMCreate", anna, "", "", "full", int(mimei.Database), 0)
 	db := p.text("MMOpen", anna, mid, "")
-	p.do("Set", db, "a", 1)
+	p.do("Set", db, "a", 2)
 	a, err := api.NewClient("unix:"+p.socket, api.Credential{}, nil)
 	if err != nil {
 		t.Fatal(err)
