@@ -57,6 +57,7 @@ func TestProgramsOnMount(t *testing.T) {
 		kill = append(kill, halfDone(t, filepath.Join(dir, mode+".db"), mode))
 	}
 	in("sync *.db *.db-journal *.db-wal")
+	killHolder(t, dir)
 	s.kill()
 	for _, kill := range kill {
 		kill()
@@ -198,8 +199,9 @@ func TestClientMount(t *testing.T) {
 	}
 
 	s.atoll("mount", "--client", "--remount", "--flags", "noexec", "photos", dir)
+	s.atoll("backup", "photos@one")
+	s.atoll("restore", "photos@one", "--yes")
 	s.kill()
-	eventually(t, "an error", func() bool { return write("lost") != nil })
 	s.start()
 	eventually(t, "mounted again", func() bool { return write("two") == nil })
 	if flags, _ := fuse.Flags(dir); flags&syscall.MS_NOEXEC == 0 {
@@ -252,6 +254,7 @@ func TestPostgresOnMount(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	killHolder(t, dir)
 	s.kill() // the files are gone under a running server
 	leader, _, _ := strings.Cut(string(pid), "\n")
 	run(t, "sh", "-c", "kill -9 "+leader+"; while kill -0 "+leader+" 2>/dev/null; do sleep 0.1; done")

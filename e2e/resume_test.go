@@ -106,8 +106,8 @@ func allWork(t *testing.T, when string, all ...*resident) {
 	}
 }
 
-// Programs go on across a restart, on the server's own mount and on a client's. After a crash they
-// get errors instead.
+// Programs go on across a restart, on the server's own mount and on a client's. After a crash the
+// first gets errors, because its kernel has kept the locks of the second.
 func TestMountsOutliveRestart(t *testing.T) {
 	needRoot(t)
 	need(t, "python3", "flock")
@@ -134,7 +134,8 @@ func TestMountsOutliveRestart(t *testing.T) {
 		s.start()
 		allWork(t, "after a restart", all...)
 	}
-	eventually(t, "the holder has exited", func() bool { return len(processesWith(dir)) == 0 })
+	s.mountedAgain(dir)
+	eventually(t, "only the holder that stands by is left", func() bool { return len(processesWith(dir)) == 1 })
 	s.mountedAgain(idle)
 	if run(t, "stat", "--cached=never", "-c", "%d", version) != device {
 		t.Error("the mount of a version was made again")
@@ -142,10 +143,9 @@ func TestMountsOutliveRestart(t *testing.T) {
 	s.atoll("fs", "check", "files")
 
 	s.kill()
-	for _, r := range all {
-		if got := r.ask(); got == "ok\n" {
-			t.Errorf("the program on %s has not noticed the crash", r.dir)
-		}
+	s.start()
+	if all[0].ask() == "ok\n" {
+		t.Errorf("the program on %s has not noticed the crash", dir)
 	}
 }
 
@@ -165,6 +165,7 @@ func TestFenceOutlivesRestart(t *testing.T) {
 	}
 	lines := bufio.NewScanner(out)
 	lines.Scan()
+	killHolder(t, dir)
 	s.kill()
 	s.start()
 	s.mountedAgain(dir)
@@ -206,7 +207,7 @@ func TestMountsFollowFileSystem(t *testing.T) {
 	first.atoll("fs", "check", "files")
 }
 
-// PostgreSQL sees no error while its mount's server restarts and its file system moves.
+// PostgreSQL sees no error while its mount's server restarts or crashes and its file system moves.
 func TestPostgresOutlivesRestarts(t *testing.T) {
 	needRoot(t)
 	bins, err := filepath.Glob("/usr/lib/postgresql/*/bin")
@@ -236,10 +237,11 @@ func TestPostgresOutlivesRestarts(t *testing.T) {
 		t.Fatal(err)
 	}
 	restart := func() { s.stop(); s.start() }
+	crash := func() { s.kill(); s.start(); s.mountedAgain(dir) }
 	moveTo := func(to *server) func() {
 		return func() { s.atoll("move", "pg", "--to", to.api(), "--force") }
 	}
-	for _, fault := range []func(){restart, restart, moveTo(other), moveTo(s), restart} {
+	for _, fault := range []func(){crash, crash, crash, restart, restart, moveTo(other), moveTo(s), restart} {
 		const transactions = "psql -Atc 'select count(*) from pgbench_history'"
 		before := postgres(transactions)
 		eventually(t, "more transactions", func() bool { return postgres(transactions) != before })

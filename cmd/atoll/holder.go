@@ -10,7 +10,7 @@ import (
 
 const holderName = "hold-mount"
 
-// holderCommand is the process that keeps a mount while its server restarts.
+// holderCommand is the process that keeps a mount while its server restarts or after it has crashed.
 func holderCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: holderName + " DIR", Short: "Keep a paused mount for the next server", Hidden: true, Args: cobra.ExactArgs(1),

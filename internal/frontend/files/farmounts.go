@@ -61,6 +61,7 @@ func (f *Mounts) attachFar(ctx context.Context, m *fileMount, n *route.Remote, p
 	if err != nil {
 		return nil, err
 	}
+	f.guard(m, mount.Guard)
 	m.set(mount, "mounted, from server "+n.Process.Host)
 	return &mounted{mount, &mediaset.Stay{Ended: mount.Lost(), Rec: n.Rec, Leave: func() {}}}, nil
 }

@@ -30,10 +30,10 @@ import (
 )
 
 // Mounts of file systems are served in this process, which owns the file systems.
-// They are noted in the data directory. A mount pauses when its server stops or its file
-// system moves, and resumes (resume.go). After a crash or a restore it is made again. Until
-// then the old one stays in the tree and gives errors, so that no program writes to the
-// directory below.
+// They are noted in the data directory. A mount pauses when its server stops or crashes, or
+// its file system moves, and resumes (resume.go). If it cannot, as after a restore, it is made
+// again. Until then the old one stays in the tree and gives errors, so that no program writes to
+// the directory below.
 
 const (
 	mountsFile = "mounts.json"
@@ -237,6 +237,7 @@ func (f *Mounts) attach(ctx context.Context, m *fileMount, paused *fuse.Paused) 
 		stay.Leave()
 		return nil, err
 	}
+	f.guard(m, mount.Guard)
 	m.set(mount, mountedHere)
 	return &mounted{mount, &stay.Stay}, nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"time"
 
@@ -75,7 +76,7 @@ func (f *Mounts) hold(m *fileMount) {
 	f.log.Info("mount paused until the next start", "dir", m.Dir, "until", m.left.Deadline().Format(time.RFC3339))
 }
 
-// takeHeld returns the mount that the last server has paused, or nil.
+// takeHeld returns the mount that the last server has paused or left by a crash, or nil.
 func (f *Mounts) takeHeld(m *fileMount) *fuse.Paused {
 	paused, err := fuse.TakeHeld(f.holderSocket(m), m.Dir)
 	if err != nil && !errors.Is(err, atoll.ErrNotExist) {
@@ -83,8 +84,19 @@ func (f *Mounts) takeHeld(m *fileMount) *fuse.Paused {
 	}
 	if paused != nil {
 		m.set(nil, pausedState)
+		f.guard(m, paused.Guard)
 	}
 	return paused
+}
+
+// guard has a holder stand by for a mount, with the mount's method Guard.
+func (f *Mounts) guard(m *fileMount, start func(*exec.Cmd, string) error) {
+	if f.opts.Holder == nil || f.opts.Demo {
+		return
+	}
+	if err := start(f.opts.Holder(m.Dir), f.holderSocket(m)); err != nil {
+		f.log.Warn("no holder stands by; a crash of this server ends the mount", "dir", m.Dir, "err", err)
+	}
 }
 
 // resume serves a paused mount again, wherever its file system is by now. If that fails it cuts
@@ -97,7 +109,7 @@ func (f *Mounts) resume(m *fileMount, paused *fuse.Paused) (now *mounted, over b
 	err := fuse.ErrNotResumable
 	for retry := firstResumeRetry; paused.Resumable(); retry = min(2*retry, lastResumeRetry) {
 		if now, err = f.attach(ctx, m, paused); err == nil {
-			f.log.Info("mount resumed", "medium", m.Name, "dir", m.Dir)
+			f.log.Info("mount resumed", "medium", m.Name, "dir", m.Dir, "crashed", paused.Crashed())
 			return now, false
 		}
 		if errors.Is(err, fuse.ErrNotResumable) || errors.Is(err, atoll.ErrNotExist) {

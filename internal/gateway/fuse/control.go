@@ -32,9 +32,23 @@ import (
 //	server: ping             a call that does nothing
 //	relay: result            of a call
 //	relay: relock            the mirror has lost its locks
+//
+// A mount that keeps a journal:
+//
+//	relay: checkpoint        the server answers in kind, with a ticket
+//	relay: bye               the mount has ended, so nobody need wait for its recovery
+//
+// If resume has the ticket of a checkpoint, these follow resumed:
+//
+//	relay: opReplay          an entry: the length of its answer as the node, the answer, the request
+//	server: replayed         with the answer to an entry that had none; or refused
+//	relay: holds             some of the nodes that the kernel holds
+//	relay: replayed          that was all
+//	server: resumed          or refused
 const (
 	opControl = 0x41544c // no kernel's
-	controlID = 1 << 62  // the kernel counts its requests from 0
+	opReplay  = opControl + 1
+	controlID = 1 << 62 // the kernel counts its requests from 0
 )
 
 const (
@@ -51,6 +65,11 @@ const (
 	kindPing    = "ping"
 	kindResult  = "result"
 	kindRelock  = "relock"
+
+	kindCheckpoint = "checkpoint"
+	kindBye        = "bye"
+	kindReplayed   = "replayed"
+	kindHolds      = "holds"
 )
 
 // controlMessage is one of them.
@@ -62,6 +81,12 @@ type controlMessage struct {
 	Errno  unix.Errno  `json:"errno,omitempty"`
 	Notice []byte      `json:"notice,omitempty"`
 	Lock   *mirrorCall `json:"lock,omitempty"`
+
+	Dirty       bool              `json:"dirty,omitempty"`
+	Unsupported bool              `json:"unsupported,omitempty"`
+	Answer      []byte            `json:"answer,omitempty"`
+	Holds       map[uint64]uint64 `json:"holds,omitempty"`
+	Locked      []uint64          `json:"locked,omitempty"`
 }
 
 // mirrorCall is a lock for the mirror of a relay.
@@ -108,7 +133,6 @@ func parseControl(p []byte, header int) (c controlMessage, err error) {
 
 // presentTicket asks the server of a new connection to resume a mount.
 func presentTicket(conn net.Conn, t *ticket) error {
-	unreachable := func(err error) error { return fmt.Errorf("%v: %w", err, atoll.ErrUnreachable) }
 	request := controlMessage{Kind: kindResume, Ticket: t}.request()
 	if len(request) > maxMessage {
 		return fmt.Errorf("its ticket has %d bytes: %w", len(request), ErrNotResumable)
@@ -116,20 +140,35 @@ func presentTicket(conn net.Conn, t *ticket) error {
 	if err := send(conn, request); err != nil {
 		return unreachable(err)
 	}
+	_, err := awaitControl(conn, kindResumed)
+	return err
+}
+
+// unreachable is the error of a connection that has failed; nil for nil.
+func unreachable(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%v: %w", err, atoll.ErrUnreachable)
+}
+
+// awaitControl reads the server's next message. Any other than one of a kind is a refusal.
+func awaitControl(conn net.Conn, kind string) (c controlMessage, err error) {
 	defer time.AfterFunc(farStall, func() { _ = conn.Close() }).Stop()
-	p := make([]byte, replyRoom)
-	if _, err := io.ReadFull(conn, p[:replyHeader]); err != nil {
-		return unreachable(err)
+	p := make([]byte, replyHeader)
+	if _, err := io.ReadFull(conn, p); err != nil {
+		return c, unreachable(err)
 	}
 	size := int(binary.NativeEndian.Uint32(p))
-	if replyError(p) != 0 || size < replyHeader || size > len(p) {
-		return fmt.Errorf("the server runs an older release: %w", ErrNotResumable)
+	if replyError(p) != 0 || size < replyHeader || size > maxMessage {
+		return c, fmt.Errorf("the server runs an older release: %w", ErrNotResumable)
 	}
-	if _, err := io.ReadFull(conn, p[replyHeader:size]); err != nil {
-		return unreachable(err)
+	p = make([]byte, size-replyHeader)
+	if _, err := io.ReadFull(conn, p); err != nil {
+		return c, unreachable(err)
 	}
-	if c, err := parseControl(p[:size], replyHeader); err != nil || c.Kind != kindResumed {
-		return fmt.Errorf("the server says %q: %w", c.Reason, ErrNotResumable)
+	if c, err = parseControl(p, 0); err != nil || c.Kind != kind {
+		return c, fmt.Errorf("the server says %q: %w", c.Reason, ErrNotResumable)
 	}
-	return nil
+	return c, nil
 }

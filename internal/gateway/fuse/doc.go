@@ -14,5 +14,6 @@
 // there for them, so that all hold against one another.
 //
 // A mount can pause, and resume at another server or in another process (pause.go,
-// holder.go). Where that cannot be done, a new mount replaces it (replace.go, fence.go).
+// holder.go). After a crash it replays its journal there (journal.go, checkpoint.go, replay.go,
+// standby.go). Where that cannot be done, a new mount replaces it (replace.go, fence.go).
 package fuse

@@ -88,6 +88,9 @@ func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	}
 	m := newMount(dir, newDevice(fd, farMessage), o)
 	m.tune()
+	if o.Guest == nil && os.Getuid() == 0 { // only root can end a mount whose requests are not answered
+		m.journal = newJournal()
+	}
 	m.relay(conn, &ticket{})
 	asked := make(chan struct{})
 	m.wg.Go(func() {
@@ -100,12 +103,17 @@ func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	}
 	m.tune() // INIT has lowered the read-ahead
 	m.resumable.Store(true)
+	m.awaitCheckpoint()
 	return m, nil
 }
 
 // relay begins to carry the mount's messages. The ticket is empty unless the mount was paused.
 func (m *Mount) relay(conn net.Conn, t *ticket) {
 	r := &relay{m: m, dev: m.dev.fd, conn: conn, fence: m.fence, lease: t.Lease, stash: -1}
+	r.checkpoints, r.begun, r.ended = make(chan controlMessage, 1), make(chan struct{}), make(chan struct{})
+	if t.Init != nil {
+		close(r.begun)
+	}
 	r.locks.nodes, r.locks.files = map[uint64]bool{}, firstFileNumber()
 	for _, node := range t.Locked {
 		r.locks.nodes[node] = true
@@ -116,10 +124,12 @@ func (m *Mount) relay(conn net.Conn, t *ticket) {
 	for _, p := range t.Waiters {
 		r.locks.nodes[binary.NativeEndian.Uint64(p[16:])] = true // if it is for a lock
 		r.sent.add(p)
+		m.journal.asked(p)
 	}
 	m.relock = func() error { return r.send(controlMessage{Kind: kindRelock}.request()) }
 	m.giveUp = func() { _ = conn.Close() }
 	m.dev.start(r.ask, farReaders)
+	m.startCheckpoints(r.checkpoint)
 	m.wg.Go(r.answer)
 	m.wg.Go(func() {
 		pausing := m.pausing
@@ -131,7 +141,7 @@ func (m *Mount) relay(conn net.Conn, t *ticket) {
 				}
 			case <-m.dev.gone:
 				close(m.done)
-				_ = conn.Close()
+				r.leave()
 				return
 			case <-m.released:
 				if isClosed(m.dev.gone) {
@@ -141,6 +151,15 @@ func (m *Mount) relay(conn net.Conn, t *ticket) {
 			}
 		}
 	})
+}
+
+// leave ends the connection of a mount that has ended.
+func (r *relay) leave() {
+	if r.m.journal.active() {
+		defer time.AfterFunc(time.Second, func() { _ = r.conn.Close() }).Stop()
+		_ = r.send(controlMessage{Kind: kindBye}.request()) // else others wait for the grace period
+	}
+	_ = r.conn.Close()
 }
 
 func isClosed(c <-chan struct{}) bool {
@@ -166,7 +185,7 @@ func askOnce(dir string) {
 }
 
 // Lost is closed when a mount has paused, or has lost the server of its file system. Pause
-// tells which: in the second case end it and mount again.
+// fails if it cannot be resumed: then end it and mount again.
 func (m *Mount) Lost() <-chan struct{} { return m.lost }
 
 // relay carries messages between a kernel and a connection.
@@ -178,6 +197,10 @@ type relay struct {
 	mu    sync.Mutex // held while a message is sent
 	sent  unanswered
 	lease bool
+
+	checkpoints chan controlMessage // the server's answers
+	begun       chan struct{}       // closed when the server has got INIT or a ticket
+	ended       chan struct{}       // closed when nothing is read from it any more
 
 	news     sync.WaitGroup // notices that the kernel has not taken yet
 	helpers  sync.WaitGroup // goroutines for the server's control messages
@@ -200,7 +223,9 @@ func (r *relay) ask(p []byte) {
 		r.reply(p, unix.ENOTCONN, nil)
 	case opcode(p) == opInit: // in one piece: the mount can pause as soon as it can be used
 		_ = r.send(append(slices.Clip(p), controlMessage{Kind: kindHello}.request()...))
+		close(r.begun)
 	default:
+		r.m.journal.asked(p)
 		_ = r.send(p) // answer tells
 	}
 }
@@ -302,7 +327,9 @@ func (r *relay) answer() {
 	news := make(chan []byte, farNews)
 	r.helpers.Go(func() {
 		for p := range news {
-			r.m.dev.write(p, nil) // as below
+			if !isClosed(r.ended) || r.stopping.Load() {
+				r.m.dev.write(p, nil) // as below
+			}
 			r.news.Done()
 		}
 	})
@@ -325,13 +352,23 @@ func (r *relay) answer() {
 		// The kernel refuses answers to requests that were interrupted, and news of what it
 		// does not know: neither matters.
 		r.sent.remove(requestID(p))
-		if errno := r.m.dev.write(p, nil); errno == unix.ENODEV {
+		if errno := r.m.journal.answer(r.m.dev, p, nil); errno == unix.ENODEV {
 			return errno
 		}
 		return nil
 	})
+	if errors.Is(err, unix.ENODEV) {
+		r.leave()
+	}
 	_ = r.conn.Close()
+	close(r.ended)
 	close(news)
+	r.m.stopCheckpoints()
+	if !errors.Is(err, unix.ENODEV) && r.keepForRecovery() {
+		r.m.log.Warn("connection to the server of a mounted file system lost; the mount waits", "err", err)
+		close(r.m.lost)
+		return
+	}
 	if r.ticket != nil {
 		if r.helpers.Wait(); r.stash >= 0 {
 			r.m.release(r.ticket, r.stash)
@@ -351,10 +388,33 @@ func (r *relay) answer() {
 	r.m.release(nil, r.stash)
 }
 
+// keepForRecovery pauses a mount that has lost its server, if its journal can be replayed. It does not
+// wait for notices, which may wait for requests that have no answer.
+func (r *relay) keepForRecovery() bool {
+	m := r.m
+	if !m.resumable.Load() || r.stopping.Load() || isClosed(m.dev.gone) || m.journal.ticket() == nil || !m.mirror.idle() {
+		return false
+	}
+	m.dev.stop()
+	t := m.journal.ticket()
+	if t == nil || disconnected(r.dev) {
+		m.dev.stopping.Store(false) // so that it is noticed when the mount has ended
+		m.dev.start(r.ask, farReaders)
+		return false
+	}
+	locks, err := (*mirror)(nil).stash()
+	if err != nil {
+		t = nil
+	}
+	m.release(t, locks)
+	return true
+}
+
 // control takes a control message of the server. What it asks for may wait for answers that come
 // behind it.
 func (r *relay) control(p []byte) error {
 	if replyError(p) != 0 { // an older server
+		r.offer(controlMessage{Unsupported: true, Reason: "the server runs an older release"})
 		if isClosed(r.m.pausing) {
 			return fmt.Errorf("the server cannot pause a mount: %w", atoll.ErrUnsupported)
 		}
@@ -366,6 +426,8 @@ func (r *relay) control(p []byte) error {
 		return err
 	case c.Kind == kindStop && !r.stopping.Swap(true):
 		r.helpers.Go(r.stop)
+	case c.Kind == kindCheckpoint:
+		r.offer(c)
 	case c.Kind == kindParked:
 		r.ticket = c.Ticket
 		return io.EOF
@@ -375,6 +437,14 @@ func (r *relay) control(p []byte) error {
 		})
 	}
 	return nil
+}
+
+// offer passes on the answer to a checkpoint, unless one waits already.
+func (r *relay) offer(c controlMessage) {
+	select {
+	case r.checkpoints <- c:
+	default:
+	}
 }
 
 // run does what a server calls for.

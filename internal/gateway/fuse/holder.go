@@ -20,15 +20,17 @@ import (
 
 // A connection of FUSE ends with its last descriptor. So a server that stops leaves each paused
 // mount to a small process, the holder, which gives it to the next server and exits. It also
-// exits when the mount is unmounted or has waited too long, and programs then get errors.
+// exits when the mount is unmounted or has waited too long, and programs then get errors. For a
+// server that may be killed, a holder stands by from the start (standby.go).
 
 // The descriptors that a holder is started with. It sends all but the first two.
 const (
 	holderListener = 3 + iota
-	holderMarker
+	holderMarker   // for one that stands by, a pipe that ends with the server
 	holderDevice
 	holderLocks
-	holderState // a heldState in JSON
+	holderState   // a heldState in JSON
+	holderJournal // another file if there is none
 )
 
 const (
@@ -43,13 +45,25 @@ type heldState struct {
 	Dir    string       `json:"dir"`
 	Minor  int          `json:"minor"`
 	Until  time.Time    `json:"until"`
-	Ticket *ticket      `json:"ticket"`
+	Ticket *ticket      `json:"ticket"` // nil if the holder stands by
 	Fenced []fencedFile `json:"fenced,omitempty"`
 }
 
 // Hold leaves the mount to a new process that calls RunHolder, and that TakeHeld finds at a
 // socket's path. After an error, Cut it.
 func (p *Paused) Hold(holder *exec.Cmd, socket string) error {
+	if j := p.journal; j != nil {
+		j.standby.stop()
+		j.standby = nil
+	}
+	err := p.startHolder(holder, socket)
+	if err == nil {
+		p.close(true)
+	}
+	return err
+}
+
+func (p *Paused) startHolder(holder *exec.Cmd, socket string) error {
 	files, err := p.holderFiles(socket)
 	for _, f := range files {
 		defer f.Close()
@@ -63,7 +77,6 @@ func (p *Paused) Hold(holder *exec.Cmd, socket string) error {
 		_ = os.Remove(socket) // if it was made
 		return fmt.Errorf("start a holder for the mount on %s: %w", p.dir, err)
 	}
-	p.close()
 	return nil
 }
 
@@ -80,24 +93,31 @@ func (p *Paused) holderFiles(socket string) (files []*os.File, err error) {
 		return nil, err
 	}
 	files = append(files, listener)
-	for _, fd := range []int{p.marker, p.dev, p.locks} {
+	state, err := unix.MemfdCreate("mount", unix.MFD_CLOEXEC)
+	if err != nil {
+		return files, err
+	}
+	defer unix.Close(state)
+	journal := state // which is none
+	if p.journal != nil {
+		journal = p.journal.fd
+	}
+	for _, fd := range []int{p.marker, p.dev, p.locks, state, journal} {
 		dup, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
 		if err != nil {
 			return files, err
 		}
 		files = append(files, os.NewFile(uintptr(dup), "mount"))
 	}
-	fd, err := unix.MemfdCreate("mount", unix.MFD_CLOEXEC)
-	if err != nil {
-		return files, err
-	}
-	state := os.NewFile(uintptr(fd), "mount")
-	return append(files, state), json.NewEncoder(state).Encode(heldState{p.dir, p.minor, p.until, p.ticket, p.fence.save()})
+	return files, json.NewEncoder(files[holderState-holderListener]).Encode(heldState{p.dir, p.minor, p.until, p.ticket, p.fence.save()})
 }
 
 func readHeldState(state *os.File) (s heldState, err error) {
-	if err := json.NewDecoder(io.NewSectionReader(state, 0, maxHeldState)).Decode(&s); err != nil || s.Ticket == nil {
+	if err := json.NewDecoder(io.NewSectionReader(state, 0, maxHeldState)).Decode(&s); err != nil {
 		return s, fmt.Errorf("no state of a paused mount (%v): %w", err, atoll.ErrInvalid)
+	}
+	if s.Ticket == nil {
+		return s, nil
 	}
 	return s, s.Ticket.check()
 }
@@ -107,13 +127,22 @@ func readHeldState(state *os.File) (s heldState, err error) {
 func RunHolder(ctx context.Context) error {
 	var st unix.Stat_t
 	if err := unix.Fstat(holderDevice, &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFCHR {
-		return fmt.Errorf("only a server that stops can start a holder of a mount: %w", atoll.ErrInvalid)
+		return fmt.Errorf("only a server can start a holder of a mount: %w", atoll.ErrInvalid)
 	}
 	state := os.NewFile(holderState, "state")
 	defer state.Close()
 	s, err := readHeldState(state)
 	if err != nil {
 		return err
+	}
+	if s.Ticket == nil {
+		if !awaitCrash(ctx, s.Minor) {
+			return nil
+		}
+		s.Until = time.Now().Add(fs.MaxPause)
+		if marker := markPaused(s.Minor); marker >= 0 {
+			_, _ = unix.Dup3(marker, holderMarker, 0), unix.Close(marker) // without it the mount passes for a slow one
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(time.Until(s.Until), fs.MaxPause))
 	defer cancel()
@@ -137,7 +166,7 @@ func handOver() bool {
 		return false
 	}
 	if peer, err := unix.GetsockoptUcred(conn, unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil && int(peer.Uid) == os.Geteuid() &&
-		unix.Sendmsg(conn, []byte{1}, unix.UnixRights(holderDevice, holderLocks, holderState), nil, unix.MSG_NOSIGNAL) == nil {
+		unix.Sendmsg(conn, []byte{1}, unix.UnixRights(holderDevice, holderLocks, holderState, holderJournal), nil, unix.MSG_NOSIGNAL) == nil {
 		_ = unix.Close(holderMarker) // the server binds its own
 		return true                  // conn ends with the process, which the server waits for
 	}
@@ -154,13 +183,13 @@ func TakeHeld(socket, dir string) (*Paused, error) {
 		return nil, fmt.Errorf("no holder of the mount on %s: %v: %w", dir, err, atoll.ErrNotExist)
 	}
 	defer conn.Close()
-	control := make([]byte, unix.CmsgSpace(3*4))
+	control := make([]byte, unix.CmsgSpace(4*4))
 	n := 0
 	if err = conn.SetDeadline(time.Now().Add(holderWait)); err == nil {
 		_, n, _, _, err = conn.(*net.UnixConn).ReadMsgUnix(make([]byte, 1), control)
 	}
 	fds := receivedFiles(control[:max(n, 0)])
-	if err != nil || len(fds) != 3 {
+	if err != nil || len(fds) != 4 {
 		closeAll(fds)
 		return nil, fmt.Errorf("the holder of the mount on %s has sent %d descriptors (%v): %w", dir, len(fds), err, atoll.ErrUnavailable)
 	}
@@ -170,11 +199,21 @@ func TakeHeld(socket, dir string) (*Paused, error) {
 	if err == nil && s.Dir != dir {
 		err = fmt.Errorf("it has the one on %s: %w", s.Dir, atoll.ErrInvalid)
 	}
+	j, jerr := openJournal(fds[3])
+	if jerr != nil {
+		closeAll(fds[3:])
+	}
+	if err == nil && (s.Ticket == nil || s.Ticket.Checkpoint != nil) {
+		if s.Ticket, s.Until = j.ticket(), time.Now().Add(fs.MaxPause); s.Ticket == nil {
+			err = errors.Join(ErrNotResumable, jerr)
+		}
+	}
 	if err = errors.Join(err, state.Close()); err != nil {
+		j.close(false)
 		closeAll(fds[:2])
 		return nil, fmt.Errorf("take the mount on %s from its holder: %w", dir, err)
 	}
-	return &Paused{dir: dir, minor: s.Minor, dev: fds[0], locks: fds[1], ticket: s.Ticket, until: s.Until, fence: restoreFence(dir, s.Fenced), held: true, marker: markPaused(s.Minor)}, nil
+	return &Paused{dir: dir, minor: s.Minor, dev: fds[0], locks: fds[1], ticket: s.Ticket, until: s.Until, fence: restoreFence(dir, s.Fenced), journal: j, held: true, marker: markPaused(s.Minor)}, nil
 }
 
 // receivedFiles returns the descriptors in the control data of a message.

@@ -112,6 +112,19 @@ func (m *mirror) open(on bool) {
 	}
 }
 
+// idle reports whether the mirror, which may be nil, has no locks. If so it takes none any more.
+func (m *mirror) idle() bool {
+	if m == nil {
+		return true
+	}
+	if !m.mu.TryLock() { // it may wait for a request
+		return false
+	}
+	defer m.mu.Unlock()
+	m.on = m.on && len(m.files) > 0
+	return len(m.files) == 0
+}
+
 // lockFor is fs.ClientOptions.Lock.
 func (m *mirror) lockFor(ino uint64, who fs.LockHolder, l fs.Lock) error {
 	return m.lock(mirrored{ino, who.Client.ID(), who.Owner, who.Flock}, l)

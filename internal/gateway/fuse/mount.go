@@ -70,21 +70,25 @@ func (o *Options) defaults(dir string) {
 
 // Mount is a mounted file system.
 type Mount struct {
-	raw    *raw // nil for a far one
-	dev    *device
-	dir    string
-	minor  int          // of the device number, which names the connection
-	mirror *mirror      // nil for one without the lease
-	relock func() error // gives the mirror all locks again
-	fence  *fence
-	log    *slog.Logger
-	wg     sync.WaitGroup
-	hangUp func() // of a far one that is not root's: it answers with errors from then on
+	raw     *raw // nil for a far one
+	dev     *device
+	dir     string
+	minor   int          // of the device number, which names the connection
+	mirror  *mirror      // nil for one without the lease
+	relock  func() error // gives the mirror all locks again
+	fence   *fence
+	journal *journal // nil if it keeps none
+	log     *slog.Logger
+	wg      sync.WaitGroup
+	hangUp  func() // of a far one that is not root's: it answers with errors from then on
 
 	done     chan struct{} // see Done
 	lost     chan struct{} // see Lost
 	pausing  chan struct{} // closed by Pause
 	released chan struct{} // closed when the device is, or has gone to paused
+
+	checkpointed    chan struct{} // closed after the first try
+	stopCheckpoints func()
 
 	pauseOnce sync.Once
 	resumable atomic.Bool // it is set up, and nothing has gone wrong
@@ -96,7 +100,7 @@ type Mount struct {
 
 func newMount(dir string, dev *device, o Options) *Mount {
 	return &Mount{
-		dir: dir, dev: dev, fence: o.fence, log: o.Log,
+		dir: dir, dev: dev, fence: o.fence, log: o.Log, checkpointed: make(chan struct{}),
 		done: make(chan struct{}), lost: make(chan struct{}), pausing: make(chan struct{}), released: make(chan struct{}),
 	}
 }
@@ -123,6 +127,7 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 		return nil, errors.Join(fmt.Errorf("mount %s: %w", dir, err), unix.Close(fd), unmount(dir, unix.MNT_DETACH))
 	}
 	m.dev.write(answer, nil)
+	m.journal = newJournal()
 	m.serve(s, nil)
 	askOnce(dir)
 	m.tune() // INIT has lowered the read-ahead
@@ -133,6 +138,7 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 		}
 	}
 	m.resumable.Store(true)
+	m.awaitCheckpoint()
 	return m, nil
 }
 
@@ -140,7 +146,7 @@ func New(f *fs.FS, dir string, o Options) (*Mount, error) {
 func (m *Mount) link() link {
 	mirror := cmp.Or(m.mirror, newMirror(m.dir))
 	return link{
-		reply:  func(head, data []byte) { m.dev.write(head, data) },
+		reply:  func(head, data []byte) { m.journal.answer(m.dev, head, data) },
 		notify: func(message []byte) unix.Errno { return m.dev.write(message, nil) },
 		lock:   mirror.lockFor,
 		pause:  m.pause,
@@ -157,11 +163,16 @@ func (m *Mount) serve(s *responder, waiters [][]byte) {
 	m.mu.Lock()
 	m.giveUp = s.cancel
 	m.mu.Unlock()
-	for _, p := range waiters {
-		m.dev.readers.Go(func() { s.handle(p) })
+	handle := func(p []byte) {
+		m.journal.asked(p)
+		s.handle(p)
 	}
-	m.dev.start(s.handle, 0)
+	for _, p := range waiters {
+		m.dev.readers.Go(func() { handle(p) })
+	}
+	m.dev.start(handle, 0)
 	s.start()
+	m.startCheckpoints(s.checkpoint)
 	m.wg.Go(func() {
 		select {
 		case <-m.dev.gone:
@@ -183,6 +194,7 @@ func (m *Mount) serve(s *responder, waiters [][]byte) {
 		}
 		s.cancel()
 		m.dev.stop()
+		m.stopCheckpoints()
 		s.end()
 		m.release(t, locks)
 		close(outcome)
@@ -208,11 +220,14 @@ func (m *Mount) release(t *ticket, locks int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	defer close(m.released)
-	p := &Paused{minor: m.minor, dev: m.dev.fd, locks: locks, ticket: t, until: time.Now().Add(fs.MaxPause), fence: m.fence, marker: -1}
+	p := &Paused{minor: m.minor, dev: m.dev.fd, locks: locks, ticket: t, until: time.Now().Add(fs.MaxPause), fence: m.fence, marker: -1, journal: m.journal}
 	if t != nil && m.resumable.Load() {
+		if t.Checkpoint == nil {
+			m.journal.clear()
+		}
 		m.paused = p
 	} else {
-		p.close()
+		p.close(false)
 	}
 }
 

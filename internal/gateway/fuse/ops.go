@@ -146,6 +146,9 @@ func (r *raw) SetAttr(_ <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrO
 	return gofuse.OK
 }
 
+// once returns the client for a request that must not be applied twice.
+func (r *raw) once(h *gofuse.InHeader) *fs.Client { return r.c.For(h.Unique &^ resentBit) }
+
 func (r *raw) make(h *gofuse.InHeader, name string, m fs.Make, out *gofuse.EntryOut) gofuse.Status {
 	if h.NodeId == hallID {
 		return gofuse.EROFS
@@ -153,7 +156,7 @@ func (r *raw) make(h *gofuse.InHeader, name string, m fs.Make, out *gofuse.Entry
 	r = r.of(&h.NodeId)
 	defer r.done()
 	m.UID, m.GID = h.Uid, h.Gid
-	a, err := r.c.Make(r.node(h.NodeId), name, m)
+	a, err := r.once(h).Make(r.node(h.NodeId), name, m)
 	if err != nil {
 		return status(err)
 	}
@@ -192,7 +195,7 @@ func (r *raw) Tmpfile(_ <-chan struct{}, in *gofuse.CreateIn, out *gofuse.Create
 	r = r.of(&in.NodeId)
 	defer r.done()
 	out.OpenFlags, out.Fh = r.opened()
-	a, err := r.c.Temp(r.node(in.NodeId), fs.Make{Mode: in.Mode & 0o7777, Umask: in.Umask, UID: in.Uid, GID: in.Gid})
+	a, err := r.once(&in.InHeader).Temp(r.node(in.NodeId), fs.Make{Mode: in.Mode & 0o7777, Umask: in.Umask, UID: in.Uid, GID: in.Gid})
 	if err != nil {
 		return status(err)
 	}
@@ -217,7 +220,7 @@ func (r *raw) Link(_ <-chan struct{}, in *gofuse.LinkIn, name string, out *gofus
 	if r != to {
 		return gofuse.EXDEV
 	}
-	a, err := r.c.Link(r.node(in.Oldnodeid), r.node(in.NodeId), name)
+	a, err := r.once(&in.InHeader).Link(r.node(in.Oldnodeid), r.node(in.NodeId), name)
 	if err != nil {
 		return status(err)
 	}
@@ -230,7 +233,7 @@ func (r *raw) Unlink(_ <-chan struct{}, h *gofuse.InHeader, name string) gofuse.
 	r = r.of(&h.NodeId)
 	defer r.done()
 	r.notices.names.take(r.node(h.NodeId), name)
-	return status(r.c.Unlink(r.node(h.NodeId), name))
+	return status(r.once(h).Unlink(r.node(h.NodeId), name))
 }
 
 // Rmdir answers RMDIR.
@@ -241,7 +244,7 @@ func (r *raw) Rmdir(_ <-chan struct{}, h *gofuse.InHeader, name string) gofuse.S
 	r = r.of(&h.NodeId)
 	defer r.done()
 	r.notices.names.take(r.node(h.NodeId), name)
-	return status(r.c.Rmdir(r.node(h.NodeId), name))
+	return status(r.once(h).Rmdir(r.node(h.NodeId), name))
 }
 
 // Rename answers RENAME and RENAME2.
@@ -255,9 +258,9 @@ func (r *raw) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newName st
 	}
 	r.notices.names.take(r.node(in.NodeId), oldName)
 	if in.Flags&unix.RENAME_WHITEOUT != 0 {
-		return status(r.c.RenameWhiteout(r.node(in.NodeId), oldName, r.node(in.Newdir), newName, in.Flags&^unix.RENAME_WHITEOUT, in.Uid, in.Gid))
+		return status(r.once(&in.InHeader).RenameWhiteout(r.node(in.NodeId), oldName, r.node(in.Newdir), newName, in.Flags&^unix.RENAME_WHITEOUT, in.Uid, in.Gid))
 	}
-	return status(r.c.Rename(r.node(in.NodeId), oldName, r.node(in.Newdir), newName, in.Flags))
+	return status(r.once(&in.InHeader).Rename(r.node(in.NodeId), oldName, r.node(in.Newdir), newName, in.Flags))
 }
 
 // ownerFile marks the numbers of files that were not opened by the relay.
@@ -316,7 +319,7 @@ func (r *raw) Read(_ <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.Rea
 func (r *raw) Writev(_ <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) {
 	r = r.of(&in.NodeId)
 	defer r.done()
-	if in.Flags&(syscall.O_APPEND|syscall.O_DIRECT) == syscall.O_APPEND && in.WriteFlags&gofuse.WRITE_CACHE == 0 && r.c.Shared() {
+	if appends(in) && r.c.Shared() {
 		return r.append(in, data)
 	}
 	off, n := int64(in.Offset), 0
@@ -344,6 +347,11 @@ func (r *raw) refused(in *gofuse.WriteIn, n int) {
 	r.hint(fs.Change{Ino: in.NodeId | r.base, Data: true, Off: int64(in.Offset) + int64(n), Len: int64(in.Size) - int64(n)})
 }
 
+// appends reports whether a write is meant for the end of its file.
+func appends(in *gofuse.WriteIn) bool {
+	return in.Flags&(syscall.O_APPEND|syscall.O_DIRECT) == syscall.O_APPEND && in.WriteFlags&gofuse.WRITE_CACHE == 0
+}
+
 // append writes at the end of a file, which others may have moved from where the kernel takes it
 // to be.
 func (r *raw) append(in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) {
@@ -352,6 +360,11 @@ func (r *raw) append(in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) 
 		p = slices.Concat(data...)
 	}
 	ino, off, page := r.node(in.NodeId), int64(in.Offset), int64(os.Getpagesize())
+	if a, err := r.c.Attr(ino); err == nil && a.Size != off { // the journal has the wrong offset
+		if err := r.c.Revoke(); err != nil {
+			return 0, status(err)
+		}
+	}
 	at := int64(fs.Append)
 	if head := off % page; head > 0 && head+int64(len(p)) == page { // the kernel parts writes there
 		at = fs.AppendPart
@@ -380,7 +393,7 @@ func (r *raw) Fsync(_ <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {
 // hear: it makes everything durable.
 func (r *raw) FsyncDir(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {
 	if in.NodeId == gofuse.FUSE_ROOT_ID {
-		return status(r.f.Sync(r.ctx()))
+		return status(r.c.Sync(r.ctx()))
 	}
 	return r.Fsync(cancel, in)
 }
@@ -559,12 +572,12 @@ func (r *raw) SetXAttr(_ <-chan struct{}, in *gofuse.SetXAttrIn, name string, da
 	if r.server.capabilities&gofuse.CAP_SETXATTR_EXT != 0 && in.SetXAttrFlags&gofuse.SETXATTR_ACL_KILL_SGID != 0 {
 		flags |= fs.XattrKillGroup
 	}
-	return status(r.c.SetXattr(r.node(in.NodeId), name, data, flags))
+	return status(r.once(&in.InHeader).SetXattr(r.node(in.NodeId), name, data, flags))
 }
 
 // RemoveXAttr answers REMOVEXATTR.
 func (r *raw) RemoveXAttr(_ <-chan struct{}, h *gofuse.InHeader, name string) gofuse.Status {
 	r = r.of(&h.NodeId)
 	defer r.done()
-	return status(r.c.RemoveXattr(r.node(h.NodeId), name))
+	return status(r.once(h).RemoveXattr(r.node(h.NodeId), name))
 }

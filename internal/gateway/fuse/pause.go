@@ -37,6 +37,10 @@ type ticket struct {
 	Locked   []uint64    `json:"locked,omitempty"`  // nodes whose closing gives locks back
 	Waiters  [][]byte    `json:"waiters,omitempty"` // postponed requests
 	Versions []savedSlot `json:"versions,omitempty"`
+
+	// The ticket of a journal has these in the place of Session, Locked, Waiters and Versions.
+	Checkpoint *fs.Checkpoint `json:"checkpoint,omitempty"`
+	Version    bool           `json:"version,omitempty"` // the mount is of one
 }
 
 // check refuses what no responder has written.
@@ -67,6 +71,8 @@ type Paused struct {
 	fence  *fence
 	held   bool
 	marker int // see markPaused
+
+	journal *journal
 }
 
 // Pause stops serving the mount and returns it, once, for another server or a later time. It may
@@ -130,10 +136,12 @@ func (p *Paused) Deadline() time.Time { return p.until }
 // Cut ends the mount but leaves it in the tree, as Mount.Cut does.
 func (p *Paused) Cut() {
 	_ = cutDevice(p.dev, p.minor) // for root; closing does it too, once no child that is being started has the device
-	p.close()
+	p.close(false)
 }
 
-func (p *Paused) close() {
+// close gives up this process's part of the mount. With held, a holder has the journal.
+func (p *Paused) close(held bool) {
+	p.journal.close(held)
 	closeAll([]int{p.dev, p.locks, p.marker})
 }
 
@@ -175,7 +183,7 @@ func IsPaused(dir string) bool {
 // mount returns the Mount that takes over, with the locks of others that its kernel keeps.
 func (p *Paused) mount(o Options) *Mount {
 	m := newMount(p.dir, newDevice(p.dev, maxMessage), o)
-	m.minor, m.fence = p.minor, p.fence
+	m.minor, m.fence, m.journal = p.minor, p.fence, p.journal
 	m.resumable.Store(true)
 	if p.ticket.Lease {
 		m.mirror = newMirror(p.dir)
@@ -183,8 +191,19 @@ func (p *Paused) mount(o Options) *Mount {
 	return m
 }
 
-// adoptLocks is the last step of resuming that can fail.
-func (p *Paused) adoptLocks(m *Mount) error {
+// Crashed reports whether the mount has lost its server, and was not paused by it.
+func (p *Paused) Crashed() bool { return p.ticket.Checkpoint != nil }
+
+// adopt is the last step of resuming that can fail. A mount that has crashed replays its journal.
+func (p *Paused) adopt(m *Mount, primary replayer) (err error) {
+	if p.Crashed() {
+		if p.ticket.Locked, err = p.journal.replay(primary, p.fence); err != nil {
+			return err
+		}
+		if err := p.journal.resend(m.dev); err != nil {
+			return err
+		}
+	}
 	if m.mirror != nil {
 		if err := m.mirror.unstash(p.locks); err != nil {
 			return fmt.Errorf("take over locks: %v: %w", err, ErrNotResumable)
@@ -203,9 +222,10 @@ func (p *Paused) Resume(f *fs.FS, o Options) (*Mount, error) {
 	s, err := newResponder(f, o, m.link(), p.ticket)
 	if err == nil {
 		if _, err = s.negotiate(p.ticket.Init); err == nil {
-			err = p.adoptLocks(m)
+			err = p.adopt(m, s.recovery)
 		}
 		if err != nil {
+			s.abandoned = p.Crashed() && !errors.Is(err, ErrNotResumable)
 			s.end()
 		}
 	}
@@ -214,6 +234,7 @@ func (p *Paused) Resume(f *fs.FS, o Options) (*Mount, error) {
 		return nil, fmt.Errorf("resume the mount on %s: %w", p.dir, err)
 	}
 	m.serve(s, p.ticket.Waiters)
+	m.awaitCheckpoint()
 	return m, nil
 }
 
@@ -224,11 +245,12 @@ func (p *Paused) Relay(conn net.Conn, o Options) (*Mount, error) {
 	m := p.mount(o)
 	err := presentTicket(conn, p.ticket)
 	if err == nil {
-		err = p.adoptLocks(m)
+		err = p.adopt(m, remoteRecovery{conn})
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("resume the mount on %s: %w", p.dir, err), conn.Close())
 	}
 	m.relay(conn, p.ticket)
+	m.awaitCheckpoint()
 	return m, nil
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -48,6 +49,7 @@ type link struct {
 	pause  func()                                               // returns when the mount is paused or has ended
 	shelve func(request []byte)                                 // may be nil; hears of a request that is postponed
 	fail   func()                                               // ends the mount, so that it is made again
+	hangUp func()                                               // may be nil; ends the connection to a relay
 }
 
 // responder answers one kernel's requests from one open file system.
@@ -63,13 +65,17 @@ type responder struct {
 	stopTell  func()             // returns when no notice is on its way any more
 	wg        sync.WaitGroup
 	parked    bool
+	abandoned bool      // the mount may come back with its journal
+	recovery  *recovery // nil unless it is taking a journal
+
+	checkpointing sync.Mutex
 
 	mu      sync.Mutex
 	waiters [][]byte // postponed requests, which the next responder answers
 }
 
 // newResponder makes a mount a client of a file system: a new one, with the lease if that can be
-// had, or the one of a ticket. Call start or end next.
+// had, or the one of a ticket. Call start or end next, after the recovery if it has one.
 func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	s := &responder{link: l, log: o.Log, stopTell: func() {}}
 	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), server: &notifier{send: l.notify}, f: f, root: o.Root, notices: newNotices(o.Log)}
@@ -88,7 +94,7 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	client := fs.ClientOptions{
 		Hold: true, KeepAtime: o.Flags&syscall.MS_NOATIME != 0, Lock: l.lock, Demoted: r.demoted, MaxLocks: r.maxLocks,
 		Notify:  func(ch fs.Change) { <-attached; r.notify(ch) },
-		Session: &fs.SessionOptions{Owner: o.Owner, Place: o.Place, Pause: l.pause},
+		Session: &fs.SessionOptions{Owner: o.Owner, Place: o.Place, Pause: l.pause, Journal: o.Guest == nil, Disconnect: l.hangUp},
 	}
 	if t == nil {
 		r.c = f.Attach(client)
@@ -96,6 +102,8 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	} else if err := r.resume(t, client); err != nil {
 		s.cancel()
 		return nil, err
+	} else if t.Checkpoint != nil {
+		s.recovery = &recovery{s, client, map[fs.Change]bool{}}
 	}
 	if !r.asks {
 		r.valid = validity
@@ -116,11 +124,15 @@ func (r *raw) resume(t *ticket, client fs.ClientOptions) error {
 	}
 	n := r.notices
 	n.asked.Add(1) // the backlog, which recall waits for
+	if t.Checkpoint != nil {
+		c, err := r.f.Recover(*t.Checkpoint, client)
+		r.c, r.asks, n.resumed = c, !t.Lease, true
+		r.server.muted.Store(true)
+		return refusal(err)
+	}
 	c, missed, err := r.f.Resume(t.Session, client, r.recall)
-	if err == fs.ErrNoSession {
-		return fmt.Errorf("%v: %w", err, ErrNotResumable)
-	} else if err != nil {
-		return err
+	if err != nil {
+		return refusal(err)
 	}
 	r.c, r.asks, n.backlog, n.resumed = c, !t.Lease, missed, true
 	if t.Lease && !c.HasLease() { // of a version, which any number can have
@@ -179,6 +191,8 @@ func (s *responder) handle(p []byte) {
 	switch {
 	case size > maxTransfer || op == opInit:
 		s.link.reply(replyTo(requestID(p), unix.EINVAL, nil), nil)
+	case op == opFlush && !s.raw.asks: // at askOnce already: a server that is killed closes the mirror's files
+		s.link.reply(replyTo(requestID(p), unix.ENOSYS, nil), nil)
 	case op == opInterrupt && s.raw.waits.Err() != nil: // the kernel repeats it to the next responder
 		s.link.reply(replyTo(requestID(p), unix.EAGAIN, nil), nil)
 	case op == opRead: // into a buffer of its own, which disks fill faster
@@ -225,6 +239,8 @@ func (s *responder) suspend() {
 // park is the last step of a pause, when no request runs or comes any more.
 func (s *responder) park() (*ticket, error) {
 	r := s.raw
+	s.checkpointing.Lock()
+	defer s.checkpointing.Unlock()
 	// A paused mount may be unmounted, and nobody would hear of a later loss.
 	if err := syncWithin(r.life, "the mount", func() error { return r.f.Sync(r.life) }); err != nil {
 		return nil, err
@@ -248,11 +264,13 @@ func (s *responder) park() (*ticket, error) {
 	return t, nil
 }
 
-// end gives back all but a parked session. No request runs or comes any more.
+// end gives back all but a parked or abandoned session. No request runs or comes any more.
 func (s *responder) end() {
 	s.cancel()
 	s.wg.Wait()
-	if !s.parked {
+	if s.abandoned && !s.parked {
+		s.raw.c.Abandon()
+	} else if !s.parked {
 		s.raw.c.Close()
 	}
 	if s.raw.past != nil {
@@ -263,7 +281,8 @@ func (s *responder) end() {
 // notifier tells a kernel what to drop from its caches.
 type notifier struct {
 	send         func(message []byte) unix.Errno
-	capabilities uint32 // the first 32 that the kernel has offered
+	capabilities uint32      // the first 32 that the kernel has offered
+	muted        atomic.Bool // during a recovery, when a notice could wait for a request that has no answer yet
 }
 
 // Codes of notices, in the place of an answer's error.
@@ -273,6 +292,9 @@ const (
 )
 
 func (n *notifier) notice(code uint32, body []byte) gofuse.Status {
+	if n.muted.Load() {
+		return gofuse.OK
+	}
 	p := replyTo(0, 0, body)
 	binary.NativeEndian.PutUint32(p[4:], code)
 	return gofuse.Status(n.send(p))

@@ -38,7 +38,11 @@ type remote struct {
 	responder *responder  // nil before the first message
 	ready     atomic.Bool // responder is set, and the relay can pause
 	lease     atomic.Bool
-	last      bool // the relay has sent its last request; for deliver only
+	last      bool              // the relay has sent its last request; for deliver only
+	final     bool              // the mount will not come back; for deliver only
+	holds     map[uint64]uint64 // of a recovery; for deliver only
+
+	checkpointing atomic.Bool
 
 	pause   func()        // closes pausing
 	pausing chan struct{} // closed when the mount is to pause
@@ -57,7 +61,7 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 	o.far = true
 	o.defaults(o.Name)
 	c := &remote{
-		f: f, o: o, conn: conn, calls: map[uint64]chan unix.Errno{},
+		f: f, o: o, conn: conn, calls: map[uint64]chan unix.Errno{}, holds: map[uint64]uint64{},
 		pausing: make(chan struct{}), stopped: make(chan struct{}), ended: make(chan struct{}), over: make(chan struct{}),
 	}
 	c.pause = sync.OnceFunc(func() { close(c.pausing) })
@@ -83,6 +87,7 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 	c.requests.Wait()
 	c.helpers.Wait()
 	if c.responder != nil {
+		c.responder.abandoned = !c.final
 		c.responder.end()
 	}
 	if errors.Is(err, atoll.ErrInvalid) {
@@ -94,6 +99,8 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 // deliver takes a message of the relay.
 func (c *remote) deliver(p []byte) error {
 	switch {
+	case c.responder != nil && c.responder.recovery != nil:
+		return c.recover(p)
 	case opcode(p) == opControl:
 		return c.control(p)
 	case c.last:
@@ -149,15 +156,14 @@ func (c *remote) begin(init []byte, t *ticket) error {
 		answer, err = s.negotiate(init)
 	}
 	switch {
-	case errors.Is(err, ErrNotResumable):
-		_ = send(c.conn, controlMessage{Kind: kindRefused, Reason: err.Error()}.reply()) // the connection ends anyway
 	case err == nil && t != nil:
 		err = send(c.conn, controlMessage{Kind: kindResumed}.reply())
 	case err == nil:
 		err = send(c.conn, answer)
 	}
 	c.sending.Unlock()
-	if err != nil {
+	if err != nil || s.recovery != nil {
+		c.refuse(err)
 		return err
 	}
 	s.start()
@@ -173,17 +179,29 @@ func (c *remote) begin(init []byte, t *ticket) error {
 	return nil
 }
 
+// refuse tells the relay if an error means that it need not try again.
+func (c *remote) refuse(err error) {
+	if errors.Is(err, ErrNotResumable) {
+		c.final = true
+		_ = c.send(controlMessage{Kind: kindRefused, Reason: err.Error()}.reply(), nil) // the connection ends anyway
+	}
+}
+
 func (c *remote) control(p []byte) error {
 	m, err := parseControl(p, requestHeader)
 	switch {
 	case err != nil:
 		return err
-	case m.Kind == kindResume && c.responder == nil && (c.guard == nil || !m.Ticket.Lease):
+	case m.Kind == kindResume && c.responder == nil && (c.guard == nil || !m.Ticket.Lease && m.Ticket.Checkpoint == nil):
 		return c.begin(m.Ticket.Init, m.Ticket)
 	case m.Kind == kindResume || c.responder == nil:
 		return fmt.Errorf("control message %q of a mount is not allowed here: %w", m.Kind, atoll.ErrInvalid)
 	case m.Kind == kindHello:
 		c.ready.Store(true)
+	case m.Kind == kindCheckpoint:
+		c.checkpoint(m.Dirty)
+	case m.Kind == kindBye:
+		c.final = true
 	case m.Kind == kindPause:
 		c.pause()
 	case m.Kind == kindStopped && !c.last:
@@ -231,7 +249,8 @@ func (c *remote) link() link {
 			c.pause()
 			<-c.over
 		},
-		fail: func() { _ = c.conn.Close() },
+		fail:   func() { _ = c.conn.Close() },
+		hangUp: c.hangUp,
 	}
 }
 

@@ -132,6 +132,9 @@ func (r *raw) version(name string) (*raw, error) {
 // use begins a request in a version, and opens that if need be; past.mu is held.
 func (r *raw) use(s *slot) (*raw, error) {
 	p := r.past
+	if s.name == "" { // see restoreLost
+		return nil, fs.ErrStale
+	}
 	if s.raw != nil && s.raw.f.Err() != nil {
 		p.close(func(o *slot) bool { return o == s })
 	}
@@ -207,6 +210,18 @@ func (p *past) restore(list []savedSlot) {
 			s.known.Store(saved.Known)
 			p.slots[s.no], p.names[s.label] = s, s
 		}
+	}
+}
+
+// restoreLost keeps the slots of the nodes that a kernel holds after a crash from meaning other
+// versions. Which they meant is not known, so these nodes are stale.
+func (p *past) restoreLost(holds map[uint64]uint64) {
+	known := map[uint64]int64{}
+	for node, n := range holds {
+		known[node>>slotShift] += int64(n)
+	}
+	for no, n := range known {
+		p.restore([]savedSlot{{No: no, Number: no, Known: n}})
 	}
 }
 

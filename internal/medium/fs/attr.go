@@ -55,10 +55,10 @@ func (c *Client) SetAttr(ctx context.Context, ino uint64, s Set) (Attr, error) {
 			}
 		}
 	}
-	if err := f.begin(); err != nil {
+	if err := c.begin(); err != nil {
 		return Attr{}, err
 	}
-	defer f.end()
+	defer c.end()
 	in, err := f.get(ino)
 	if err != nil {
 		return Attr{}, err
@@ -287,10 +287,10 @@ func (c *Client) RemoveXattr(ino uint64, name string) error {
 func (c *Client) editXattr(ino uint64, name string, change func(in *inode, old []byte, there bool, b *batch) error) error {
 	defer c.settle()
 	f := c.f
-	if err := f.begin(); err != nil {
+	if err := c.begin(); err != nil {
 		return err
 	}
-	defer f.end()
+	defer c.end()
 	in, err := f.get(ino)
 	if err != nil {
 		return err
@@ -315,6 +315,7 @@ func (c *Client) editXattr(ino uint64, name string, change func(in *inode, old [
 	}
 	in.touch(false, true)
 	in.put(b)
+	c.mark(b, 0)
 	if err := b.commit(); err != nil {
 		return err
 	}

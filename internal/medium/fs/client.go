@@ -56,10 +56,16 @@ type Client struct {
 	atime  atomic.Bool // whether reads set the time of access
 	shared atomic.Bool
 	recall func() // see Lease
-	holds  [64]struct {
-		sync.Mutex
-		m map[uint64]uint64
-	}
+	holds  *[64]holdShard
+
+	changing *atomic.Int32 // calls that run between announce and end
+	request  uint64        // see For
+}
+
+// holdShard has how often some inodes are held.
+type holdShard struct {
+	sync.Mutex
+	m map[uint64]uint64
 }
 
 // clientList is the clients of a file system.
@@ -78,7 +84,7 @@ func (l *clientList) all() []*Client {
 
 // Attach adds a client. Close it before the file system.
 func (f *FS) Attach(o ClientOptions) *Client {
-	c := &Client{id: rand.Uint64(), f: f, o: o}
+	c := &Client{id: rand.Uint64(), f: f, o: o, holds: new([64]holdShard), changing: new(atomic.Int32)}
 	if o.Session != nil {
 		c.interpose(*o.Session)
 	}
@@ -103,6 +109,7 @@ func (c *Client) KeepAtime(keep bool) { c.atime.Store(!keep) }
 
 // Close forgets all that the client holds.
 func (c *Client) Close() {
+	c.unregister()
 	l := &c.f.clients
 	l.mu.Lock()
 	list := slices.DeleteFunc(slices.Clone(l.all()), func(o *Client) bool { return o == c })
@@ -120,6 +127,7 @@ func (c *Client) Close() {
 			c.f.released(ino)
 		}
 	}
+	_ = c.releaseUnknown() // or else the next Open does
 }
 
 // hold counts an inode that is returned; it is locked, or its directory is.
@@ -178,7 +186,9 @@ func (c *Client) Holding(ino uint64) bool {
 
 // held tells whether any client holds an inode, which is locked.
 func (f *FS) held(ino uint64) bool {
-	return slices.ContainsFunc(f.clients.all(), func(c *Client) bool { return c.Holding(ino) })
+	return slices.ContainsFunc(f.clients.all(), func(c *Client) bool {
+		return c.session != nil && c.session.holdsAll.Load() && (ino < f.first || c.replaying() != nil) || c.Holding(ino)
+	})
 }
 
 // released deletes an inode that lost its name while it was held.
@@ -205,7 +215,7 @@ func (f *FS) released(ino uint64) {
 // tell notifies the other clients.
 func (c *Client) tell(ch Change) {
 	for _, o := range c.f.clients.all() {
-		if o != c && o.o.Notify != nil {
+		if o.id != c.id && o.o.Notify != nil {
 			o.o.Notify(ch)
 		}
 	}
@@ -287,12 +297,12 @@ func (c *Client) WriteSome(ctx context.Context, ino uint64, p []byte, off int64,
 		return 0, err
 	}
 	defer f.updateClaim()
-	in, err := f.regular(ino)
+	in, err := c.regular(ino)
 	if err != nil {
 		return 0, err
 	}
 	defer f.put(in)
-	defer f.end()
+	defer c.end()
 	full := f.affordIn(ctx, in, int64(len(p)))
 	if full != nil && full != ErrQuota {
 		return 0, full
@@ -331,8 +341,9 @@ func (c *Client) WriteSome(ctx context.Context, ino uint64, p []byte, off int64,
 }
 
 // regular returns a pinned regular file and lets a change of it begin.
-func (f *FS) regular(ino uint64) (*inode, error) {
-	if err := f.begin(); err != nil {
+func (c *Client) regular(ino uint64) (*inode, error) {
+	f := c.f
+	if err := c.begin(); err != nil {
 		return nil, err
 	}
 	in, err := f.get(ino)
@@ -341,7 +352,7 @@ func (f *FS) regular(ino uint64) (*inode, error) {
 		err = notRegular(in)
 	}
 	if err != nil {
-		f.end()
+		c.end()
 		return nil, err
 	}
 	return in, nil
@@ -351,6 +362,10 @@ func (f *FS) regular(ino uint64) (*inode, error) {
 // attributes before the call.
 func (c *Client) Fsync(ctx context.Context, ino uint64) error {
 	defer c.f.did(opSync, time.Now())
+	if err := c.announce(); err != nil { // see Sync
+		return err
+	}
+	defer c.changing.Add(-1)
 	return c.f.store(ctx, ino, c.f.fsync)
 }
 

@@ -108,13 +108,13 @@ func (f *FS) reapUnlinked(ctx context.Context) bool {
 	return f.reapAll() == nil // else the reaper retries and reports it
 }
 
-// dropOrphans deletes what had no name when the file system ended, unless a parked session holds
+// dropOrphans deletes what had no name when the file system ended, unless a session may hold
 // it. temps are those that may still get one.
 func (f *FS) dropOrphans(temps []uint64) error {
 	err := f.eachOrphan(func(ino uint64) error {
 		if f.held(ino) {
 			_, temp := slices.BinarySearch(temps, ino)
-			return f.keepOrphan(ino, temp)
+			return f.keepOrphan(ino, temp || len(f.recoveries.list) > 0) // a kernel knows which it may link
 		}
 		f.reaper.list = append(f.reaper.list, ino)
 		return nil

@@ -37,7 +37,7 @@
 //	    then it is never written again. Free pages are holes of the volume, also after
 //	    a crash.
 //	F5  An inode without a name is deleted when no client or parked session holds it,
-//	    after a crash at once.
+//	    after a crash once no session can be recovered.
 //	F6  When a call that changes something returns, the client that has the lease
 //	    has nothing older in its cache, unless it is suspended (F9).
 //	F7  A failed read is an error, never an absent key. If it comes after memory was
@@ -48,10 +48,13 @@
 //	F9  A session resumes only with all that was acknowledged to it, and with all its
 //	    locks. While the one with the lease is suspended nobody else gets a lock, and
 //	    its kernel learns of an unlock after the changes that came before.
+//	F10 While the index has the token of a session, no other client has changed, synced or
+//	    locked anything since the checkpoint that gave it. Only with it is a journal replayed,
+//	    and a session recovered that has the lease or a lock.
 //
 // # Locks
 //
-// FS.gate (reading), FS.moves, inodes' tokens and then inodes, both by ascending
+// recoveries.replaying, FS.gate (reading), recoveries.mu, FS.moves, inodes' tokens and then inodes, both by ascending
 // number, the counts of pages' users (until the batch is committed), then for memory
 // work: the allocator (which also reads the index), the dirty list,
 // a client's holds, a shard of the inode cache.

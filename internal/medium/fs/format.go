@@ -35,6 +35,8 @@ import (
 //	k                how long what is removed is kept, in nanoseconds
 //	l inode dir      how many names a file has there that has or had several
 //	m                parked sessions of mounts, from a close to the next open
+//	j                sessions of mounts that can be recovered after a crash
+//	j session slot   a request that was applied, in varints: serial number, request, inode
 //
 // A cookie is the hash of the name (xxHash, 55 bits) and 7 bits that tell names of
 // equal hash apart.
@@ -59,6 +61,7 @@ const (
 	keyTrash   = 'k'
 
 	keySessions = 'm'
+	keyRecovery = 'j'
 )
 
 const (

@@ -92,6 +92,8 @@ type FS struct {
 	done    [ops]opCount
 	leaked  atomic.Int64
 
+	recoveries recoveries
+
 	ctx    context.Context // ends with Close or Abort; for the goroutines only
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
@@ -138,6 +140,9 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 		return nil, errors.Join(fmt.Errorf("open file system: %w", err), ix.Close(ctx))
 	}
 	ix.loading = false
+	for _, c := range f.recoveries.list { // the grace period begins now
+		c.session.crashed.Store(time.Now().UnixNano())
+	}
 	f.wg.Go(f.trimmer)
 	if !o.ReadOnly {
 		for range writers {
@@ -203,6 +208,9 @@ func (f *FS) load(ctx context.Context) error {
 	}
 	temps, err := f.loadSessions()
 	if err != nil {
+		return err
+	}
+	if err := f.loadRecoveries(); err != nil {
 		return err
 	}
 	return f.dropOrphans(temps)
@@ -358,7 +366,8 @@ func (f *FS) Freeze(ctx context.Context, fn func(context.Context) error) error {
 	if err := f.index.saveEra(); err != nil {
 		return err
 	}
-	if err := f.index.sync(); err != nil {
+	defer func() { _ = f.hideRecoveries(false) }() // an error fails the file system, not the version
+	if err := errors.Join(f.hideRecoveries(true), f.index.sync()); err != nil {
 		return err
 	}
 	return fn(ctx)

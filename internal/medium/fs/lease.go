@@ -16,6 +16,10 @@ func (c *Client) Lease(recall func()) bool {
 	} else {
 		s.recall.Store(&recall)
 		c.f.evict(func(o *Client) bool { return o.HasLease() && s.place != "" && s.place == o.session.place })
+		c.f.dropCrashed(func(o *Client) bool { return s.place != "" && s.place == o.session.home })
+		if c.awaitCrashed() != nil {
+			return false
+		}
 	}
 	return c.f.opts.ReadOnly || c.f.clients.lessee.CompareAndSwap(nil, c)
 }
@@ -23,7 +27,7 @@ func (c *Client) Lease(recall func()) bool {
 // settle ends a call that may have changed something (F6). The trash works within the calls of
 // others, also of the one who has the lease.
 func (c *Client) settle() {
-	if l := c.f.clients.lessee.Load(); l != nil && l != c && c != c.f.trash.c {
+	if l := c.f.clients.lessee.Load(); l != nil && l.id != c.id && c != c.f.trash.c {
 		l.recall()
 	}
 }

@@ -68,12 +68,12 @@ func (c *Client) Lock(ctx context.Context, ino uint64, l Lock, wait <-chan struc
 	if l.From < 0 || l.To < l.From {
 		return ErrInvalid
 	}
+	if p := c.replaying(); p != nil {
+		p.locks.put(ino, heldLock{LockHolder{c, l.Owner, l.Flock}, l})
+		return nil
+	}
 	for { // who waits keeps nobody from closing the file system
-		if err := c.f.enter(); err != nil {
-			return err
-		}
-		changed, err := c.tryLock(ino, l)
-		c.f.exit()
+		changed, err := c.attemptLock(ino, l)
 		if err != errSuspended && (err != ErrLocked || wait == nil) {
 			return err
 		}
@@ -86,6 +86,20 @@ func (c *Client) Lock(ctx context.Context, ino uint64, l Lock, wait <-chan struc
 			return ErrInterrupted
 		}
 	}
+}
+
+func (c *Client) attemptLock(ino uint64, l Lock) (changed <-chan struct{}, err error) {
+	if l.Kind != Unlock {
+		if err := c.announce(); err != nil {
+			return nil, err
+		}
+		defer c.changing.Add(-1)
+	}
+	if err := c.f.enter(); err != nil {
+		return nil, err
+	}
+	defer c.f.exit()
+	return c.tryLock(ino, l)
 }
 
 func (c *Client) tryLock(ino uint64, l Lock) (changed <-chan struct{}, err error) {
@@ -209,6 +223,10 @@ func (t *lockTable) put(ino uint64, h heldLock) {
 // LockedBy returns a lock that is in the way of another one; Unlock if there is none.
 // It waits while the client with the lease is suspended, and returns ErrInterrupted if ctx ends.
 func (c *Client) LockedBy(ctx context.Context, ino uint64, l Lock) (Lock, error) {
+	if err := c.announce(); err != nil { // a crashed session's locks are not in the table
+		return Lock{}, err
+	}
+	defer c.changing.Add(-1)
 	t := &c.f.locks
 	t.mu.Lock()
 	for c.leaseSuspended() {
@@ -250,6 +268,10 @@ func (c *Client) lockedBy(ino uint64, l Lock) Lock {
 
 // Unlock gives back all locks that were taken through an open file, for it was closed.
 func (c *Client) Unlock(ino, file uint64) {
+	if p := c.replaying(); p != nil {
+		p.unlockFile(ino, file)
+		return
+	}
 	t := &c.f.locks
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -47,6 +47,10 @@ type SessionOptions struct {
 	// Pause is called when the file system is about to close. It parks the client if it can, and
 	// returns within a few seconds.
 	Pause func()
+	// Journal says that the mount may keep one, for Recover.
+	Journal bool
+	// Disconnect, unless nil, has the client abandoned soon. Its mount has given up the connection.
+	Disconnect func()
 }
 
 // missedUnlock is a call of ClientOptions.Lock that waits for a session.
@@ -57,7 +61,9 @@ type missedUnlock struct {
 
 // session stands between other clients and the callbacks of a client that can park.
 type session struct {
+	recoverable
 	owner  string
+	home   string                 // the place where it began
 	recall atomic.Pointer[func()] // nil while suspended
 
 	mu     sync.RWMutex // held for reading while notify runs
@@ -82,7 +88,8 @@ func (c *Client) ID() uint64 { return c.id }
 
 // interpose puts a session between a new client and the others.
 func (c *Client) interpose(o SessionOptions) {
-	c.session = &session{owner: o.Owner, place: o.Place, pause: o.Pause, notify: c.o.Notify, lock: c.o.Lock, missed: map[Change]struct{}{}}
+	c.session = &session{owner: o.Owner, home: o.Place, place: o.Place, pause: o.Pause, notify: c.o.Notify, lock: c.o.Lock, missed: map[Change]struct{}{}}
+	c.session.journal, c.session.disconnect = o.Journal, o.Disconnect
 	c.o.Notify, c.o.Lock = c.notifyOrKeep, c.lockOrKeep
 	c.recall = func() {
 		if recall := c.session.recall.Load(); recall != nil {
@@ -193,6 +200,7 @@ func (c *Client) Park(untold []Change) (id uint64, err error) {
 	if f.opts.ReadOnly {
 		return c.parkVersion()
 	}
+	c.unregister()
 	for _, ch := range untold {
 		s.keep(ch)
 	}
@@ -267,6 +275,9 @@ func (f *FS) Resume(id uint64, o ClientOptions, recall func()) (c *Client, misse
 		return nil, nil, err
 	}
 	s := c.session
+	f.recoveries.mu.Lock()
+	s.disconnect = o.Session.Disconnect
+	f.recoveries.mu.Unlock()
 	s.recall.Store(&recall)
 	s.mu.Lock()
 	s.notify = o.Notify
@@ -337,13 +348,14 @@ func (f *FS) evict(due func(*Client) bool) {
 	}
 }
 
-// expireSessions ends parked sessions that are too old, in the way, or too far behind.
+// expireSessions ends parked and crashed sessions that are too old, in the way, or too far behind.
 func (f *FS) expireSessions(now time.Time) {
 	f.evict(func(c *Client) bool {
 		s := c.session
 		age := now.Sub(s.parked).Abs()
 		return age > 2*MaxPause || s.wanted && min(age, now.Sub(f.opened)) > lockGrace || s.overflow.Load()
 	})
+	f.dropCrashed(func(c *Client) bool { return now.Sub(time.Unix(0, c.session.crashed.Load())).Abs() > MaxPause })
 }
 
 // pauseClients lets all clients park before the file system closes.

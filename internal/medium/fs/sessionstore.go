@@ -293,10 +293,11 @@ func (f *FS) loadSessions() (temps []uint64, err error) {
 }
 
 func (f *FS) restoreSession(stored storedSession) {
-	c := f.Attach(ClientOptions{Hold: true, Session: &SessionOptions{Owner: stored.owner, Place: stored.place}})
+	c := f.Attach(ClientOptions{Hold: true, Session: &SessionOptions{Owner: stored.owner, Place: stored.place, Journal: stored.owner == ""}})
 	c.id, c.session.parked, c.session.unlocks = stored.id, time.Unix(stored.parked, 0), stored.unlocks
 	if stored.shared {
 		c.shared.Store(true)
+		c.session.diverged.Store(true)
 	}
 	if stored.lease {
 		f.clients.lessee.Store(c)

@@ -192,11 +192,11 @@ func (c *Client) refer(ctx context.Context, from uint64, off int64, to uint64, d
 	if err := f.admit(ctx, 2*pageSize); err != nil { // for its extents
 		return 0, err
 	}
-	a, err := f.regular(from)
+	a, err := c.regular(from)
 	if err != nil {
 		return 0, err
 	}
-	defer f.end()
+	defer c.end()
 	defer f.put(a)
 	b, err := f.get(to)
 	if err != nil {

@@ -33,11 +33,11 @@ func (c *Client) Allocate(ctx context.Context, ino uint64, mode uint32, off, n i
 			return err
 		}
 	}
-	in, err := f.regular(ino)
+	in, err := c.regular(ino)
 	if err != nil {
 		return err
 	}
-	defer f.end()
+	defer c.end()
 	defer f.put(in)
 	if err := in.token(ctx); err != nil {
 		return err

@@ -40,7 +40,7 @@ type trash struct {
 
 // loadTrash reads how long what is removed is kept.
 func (f *FS) loadTrash() error {
-	f.trash.c = &Client{f: f} // holds nothing, and need not hear of anything
+	f.trash.c = &Client{f: f, holds: new([64]holdShard), changing: new(atomic.Int32)} // holds nothing, and need not hear of anything
 	err := f.index.view([]byte{keyTrash}, func(v []byte) error {
 		n, err := decodeCount(v)
 		f.trash.keep.Store(n)

@@ -220,6 +220,9 @@ func (c *Client) Make(parent uint64, name string, m Make) (Attr, error) {
 	defer c.f.did(opMake, time.Now())
 	defer c.settle()
 	f := c.f
+	if ino, ok := c.madeBefore(); ok {
+		return c.attr(ino)
+	}
 	if err := checkName(name); err != nil {
 		return Attr{}, err
 	}
@@ -232,10 +235,10 @@ func (c *Client) Make(parent uint64, name string, m Make) (Attr, error) {
 		m.Mode |= modeReg
 	}
 	noSpace := c.admitName(len(m.Target))
-	if err := f.begin(); err != nil {
+	if err := c.begin(); err != nil {
 		return Attr{}, err
 	}
-	defer f.end()
+	defer c.end()
 	full := f.afford(f.ctx, parent, m.UID, 0, 1)
 	dir, err := f.dir(parent)
 	if err != nil {
@@ -253,7 +256,7 @@ func (c *Client) Make(parent uint64, name string, m Make) (Attr, error) {
 		return Attr{}, err
 	}
 	b := f.index.batch()
-	in, err := f.born(b, dir, m)
+	in, err := c.born(b, dir, m)
 	if err != nil {
 		b.cancel()
 		return Attr{}, err
@@ -277,9 +280,19 @@ func (c *Client) Make(parent uint64, name string, m Make) (Attr, error) {
 	return a, nil
 }
 
+// born returns the inode that the client's call makes in a directory, which is locked.
+func (c *Client) born(b *batch, dir *inode, m Make) (*inode, error) {
+	ino, err := c.numberFor(b)
+	if err != nil {
+		return nil, err
+	}
+	c.mark(b, ino)
+	return c.f.born(b, dir, ino, m)
+}
+
 // born returns a new inode for a directory that is locked.
-func (f *FS) born(b *batch, dir *inode, m Make) (*inode, error) {
-	in := newInode(f.newIno(b))
+func (f *FS) born(b *batch, dir *inode, ino uint64, m Make) (*inode, error) {
+	in := newInode(ino)
 	now := time.Now().UnixNano()
 	in.rec = record{
 		mode: m.Mode, nlink: 1, uid: m.UID, gid: m.GID, rdev: m.Rdev, parent: dir.ino,
@@ -311,6 +324,9 @@ func (f *FS) born(b *batch, dir *inode, m Make) (*inode, error) {
 func (c *Client) Temp(parent uint64, m Make) (Attr, error) {
 	defer c.f.did(opMake, time.Now())
 	f := c.f
+	if ino, ok := c.madeBefore(); ok {
+		return c.attr(ino)
+	}
 	if m.Mode&typeMask != 0 && m.Mode&typeMask != modeReg {
 		return Attr{}, ErrInvalid
 	}
@@ -318,10 +334,10 @@ func (c *Client) Temp(parent uint64, m Make) (Attr, error) {
 	if err := c.admitName(0); err != nil {
 		return Attr{}, err
 	}
-	if err := f.begin(); err != nil {
+	if err := c.begin(); err != nil {
 		return Attr{}, err
 	}
-	defer f.end()
+	defer c.end()
 	dir, err := f.dir(parent)
 	if err != nil {
 		return Attr{}, err
@@ -331,7 +347,7 @@ func (c *Client) Temp(parent uint64, m Make) (Attr, error) {
 		return Attr{}, err
 	}
 	b := f.index.batch()
-	in, err := f.born(b, dir, m)
+	in, err := c.born(b, dir, m)
 	if err != nil {
 		b.cancel()
 		return Attr{}, err
@@ -393,14 +409,17 @@ func (c *Client) Link(ino, parent uint64, name string) (Attr, error) {
 	defer c.f.did(opMake, time.Now())
 	defer c.settle()
 	f := c.f
+	if ino, ok := c.madeBefore(); ok {
+		return c.attr(ino)
+	}
 	if err := checkName(name); err != nil {
 		return Attr{}, err
 	}
 	noSpace := c.admitName(0)
-	if err := f.begin(); err != nil {
+	if err := c.begin(); err != nil {
 		return Attr{}, err
 	}
-	defer f.end()
+	defer c.end()
 	in, err := f.get(ino)
 	if err != nil {
 		return Attr{}, err
@@ -438,6 +457,7 @@ func (c *Client) Link(ino, parent uint64, name string) (Attr, error) {
 	if in.orphan {
 		in.named(b)
 	}
+	c.mark(b, ino)
 	in.another(b, dir.ino)
 	f.enterName(b, dir, e.cookie, name, in)
 	in.rec.parent = dir.ino
@@ -514,10 +534,10 @@ func (c *Client) remove(parent uint64, name string, wantDir bool) error {
 	if len(name) > MaxName {
 		return ErrNameTooLong
 	}
-	if err := f.begin(); err != nil {
+	if err := c.begin(); err != nil {
 		return err
 	}
-	defer f.end()
+	defer c.end()
 	dir, in, e, err := f.lockEntry(parent, name)
 	if err != nil {
 		return err
@@ -532,6 +552,7 @@ func (c *Client) remove(parent uint64, name string, wantDir bool) error {
 	case wantDir && in.rec.entries > 0:
 		err = ErrNotEmpty
 	default:
+		c.mark(b, 0)
 		f.dropName(b, dir, e.cookie)
 		dir.rec.entries--
 		dir.touch(true, true)
@@ -665,10 +686,10 @@ func (c *Client) renameLeaving(parent uint64, name string, newParent uint64, new
 func (c *Client) rename(parent uint64, name string, newParent uint64, newName string, m move) error {
 	defer c.settle()
 	f := c.f
-	if err := f.begin(); err != nil {
+	if err := c.begin(); err != nil {
 		return err
 	}
-	defer f.end()
+	defer c.end()
 	if m.whiteout != nil {
 		if err := cmp.Or(f.afford(f.ctx, parent, m.whiteout.UID, 0, 1), f.purse.pay(1)); err != nil {
 			return err
@@ -682,6 +703,7 @@ func (c *Client) rename(parent uint64, name string, newParent uint64, newName st
 	b := f.index.batch()
 	err := cmp.Or(m.check(), m.permitted())
 	if err == nil && !same {
+		c.mark(b, 0)
 		b.note(m.do(b))
 	}
 	if err == nil {
@@ -909,7 +931,7 @@ func (m *move) do(b *batch) error {
 		m.victim.touch(false, true)
 		m.victim.put(b)
 	} else if m.whiteout != nil {
-		left, err := f.born(b, m.from, *m.whiteout)
+		left, err := f.born(b, m.from, f.newIno(b), *m.whiteout)
 		if err != nil {
 			return err
 		}

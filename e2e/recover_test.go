@@ -1,0 +1,91 @@
+package e2e_test
+
+import (
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// killHolder ends the process that stands by for a server's mount, so that a crash ends the mount.
+func killHolder(t *testing.T, dir string) {
+	t.Helper()
+	all, _ := filepath.Glob("/proc/[0-9]*/cmdline")
+	for _, path := range all {
+		if text, _ := os.ReadFile(path); strings.HasSuffix(string(text), "\x00hold-mount\x00"+dir+"\x00") {
+			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(path)))
+			if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	eventually(t, "the holder has exited", func() bool { return len(processesWith(dir)) == 0 })
+}
+
+// needResend skips a test on kernels before Linux 6.9, where a crash ends a mount.
+func needResend(t *testing.T) {
+	t.Helper()
+	text, _ := os.ReadFile("/proc/sys/kernel/osrelease")
+	parts := strings.FieldsFunc(string(text)+".0.0", func(r rune) bool { return r < '0' || r > '9' })
+	major, _ := strconv.Atoi(parts[0])
+	if minor, _ := strconv.Atoi(parts[1]); major < 6 || major == 6 && minor < 9 {
+		t.Skip("needs Linux 6.9")
+	}
+}
+
+// Programs go on across a SIGKILL of the server, on its own mount and on a client's, and lose nothing.
+func TestMountsOutliveCrash(t *testing.T) {
+	needRoot(t)
+	needResend(t)
+	need(t, "python3", "flock")
+	t.Parallel()
+	s := startServer(t)
+	s.atoll("fs", "create", "own")
+	s.atoll("fs", "create", "far")
+	s.atoll("backup", "own@one")
+	dir, version := mountAt(s, "own", "m"), mountAt(s, "own@one", "version")
+	device := run(t, "stat", "-c", "%d", version)
+	all := []*resident{startResident(t, dir, "local"), startResident(t, mountAt(s, "far", "c", "--client"), "client")}
+	for range rounds(2, 30) {
+		s.kill()
+		s.start()
+		for _, r := range all {
+			r.works("after a crash")
+		}
+		s.mountedAgain(dir)
+		s.mountedAgain(version)
+	}
+	if run(t, "stat", "--cached=never", "-c", "%d", version) != device {
+		t.Error("the mount of a version was made again")
+	}
+	for _, r := range all {
+		allWork(t, "in the end", r)
+	}
+	s.atoll("fs", "check", "own")
+	s.atoll("fs", "check", "far")
+}
+
+// A program goes on when the primary dies and another server takes over, and when the server that
+// only relays its mount is killed.
+func TestMountOutlivesPrimary(t *testing.T) {
+	needRoot(t)
+	needResend(t)
+	need(t, "python3", "flock")
+	c := &cluster{t: t}
+	first := startServer(t, "--host", "host1")
+	c.all = append(c.all, first)
+	primary, relay := c.join("gateway"), c.join("gateway")
+	first.atoll("fs", "create", "files")
+	first.atoll("move", "files", "--to", primary.api(), "--force")
+	mountAt(primary, "files", "idle")
+	dir := mountAt(relay, "files", "m")
+	r := startResident(t, dir, "remote")
+	relay.kill()
+	relay.start()
+	allWork(t, "after a crash of the mount's server", r)
+	primary.kill()
+	allWork(t, "after the death of the primary", r)
+	first.atoll("fs", "check", "files")
+}

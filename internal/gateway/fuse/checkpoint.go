@@ -1,0 +1,192 @@
+package fuse
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// checkpointEvery is the time between checkpoints, unless the journal fills sooner.
+const checkpointEvery = 2 * time.Second
+
+// checkpointer asks the primary for a checkpoint. It returns a nil ticket if the mount cannot be
+// recovered from there, and ErrUnsupported if it never can.
+type checkpointer func(dirty bool) (*ticket, error)
+
+// startCheckpoints keeps the journal short until stopCheckpoints.
+func (m *Mount) startCheckpoints(ask checkpointer) {
+	j, stop, stopped := m.journal, make(chan struct{}), make(chan struct{})
+	m.stopCheckpoints = func() {
+		close(stop)
+		<-stopped
+	}
+	m.wg.Go(func() {
+		defer close(stopped)
+		for early, first := false, true; j.active(); first = false {
+			err := j.checkpoint(ask, early, stop)
+			if errors.Is(err, atoll.ErrUnsupported) {
+				j.header.off.Store(1)
+			}
+			if first {
+				close(m.checkpointed)
+			}
+			due := j.due
+			if err != nil {
+				m.log.Debug("no checkpoint of the mount's journal", "err", err)
+				due = nil
+			}
+			select {
+			case <-stop:
+				return
+			case <-due:
+				early = true
+			case <-time.After(checkpointEvery):
+				early = false
+			}
+		}
+	})
+}
+
+// awaitCheckpoint gives a mount time for its first checkpoint, before which a crash would end it.
+func (m *Mount) awaitCheckpoint() {
+	if m.journal.active() {
+		select {
+		case <-m.checkpointed:
+		case <-m.lost:
+		case <-time.After(pauseWait):
+		}
+	}
+}
+
+// checkpoint has the primary make all entries so far durable, and drops them. Unless it is early, and
+// more is likely to come at once, their memory is given back.
+func (j *journal) checkpoint(ask checkpointer, early bool, stop <-chan struct{}) error {
+	j.mu.Lock()
+	head, entries, serial := j.header.head.Load(), j.entries, j.serial
+	dirty := serial != j.covered || j.header.gap.Load() != 0
+	j.mu.Unlock()
+	for pause := 100 * time.Microsecond; j.running(serial); pause = min(2*pause, 100*time.Millisecond) {
+		select {
+		case <-stop:
+			return atoll.ErrClosed
+		case <-time.After(pause):
+		}
+	}
+	t, err := ask(dirty)
+	if err != nil {
+		return err
+	}
+	j.setState(journalState{t, head})
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	idle := j.tail == j.header.head.Load()
+	if idle && j.resident {
+		j.free(ringAt, ringAt+ringBytes)
+	} else if from, to := j.tail%ringBytes, head%ringBytes; !early && j.header.head.Load()-j.tail < ringBytes/2 {
+		j.free(ringAt+from/freeUnit*freeUnit, ringAt+to)
+	}
+	j.tail, j.entries, j.covered, j.resident = head, j.entries-entries, serial, !idle
+	if j.gapSerial <= serial {
+		j.header.gap.Store(0)
+	}
+	select {
+	case <-j.due: // of the entries that are gone
+	default:
+	}
+	return nil
+}
+
+// running reports whether a change up to a serial number has no answer yet.
+func (j *journal) running(serial uint64) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, r := range j.open {
+		if r.serial != 0 && r.serial <= serial {
+			return true
+		}
+	}
+	return false
+}
+
+// clear drops all entries of a mount that has paused: they are durable, and it has a ticket of its own.
+func (j *journal) clear() {
+	if j == nil {
+		return
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.tail, j.entries, j.covered = j.header.head.Load(), 0, j.serial
+	j.setState(journalState{Tail: j.tail})
+	j.header.gap.Store(0)
+	j.free(ringAt, ringAt+ringBytes)
+	clear(j.open)
+}
+
+// checkpoint is the primary's part of it.
+func (s *responder) checkpoint(dirty bool) (*ticket, error) {
+	r := s.raw
+	if !canResend(s.init) {
+		return nil, fmt.Errorf("the kernel cannot send requests again: %w", atoll.ErrUnsupported)
+	}
+	select {
+	case <-r.notices.caughtUp: // or the mount would get its token only next time
+	case <-r.waits.Done():
+	case <-time.After(time.Second):
+	}
+	s.checkpointing.Lock()
+	defer s.checkpointing.Unlock()
+	if r.waits.Err() != nil { // it is about to park
+		return nil, atoll.ErrClosed
+	}
+	c, err := r.c.Checkpoint(r.ctx(), dirty, func() bool { return r.notices.given.Load() == r.notices.asked.Load() })
+	if err != nil {
+		return nil, fmt.Errorf("%v: %w", err, atoll.ErrUnavailable)
+	}
+	if c.Session == 0 {
+		return nil, nil
+	}
+	return &ticket{Format: ticketFormat, Root: r.root, Lease: !r.asks, Init: s.init, Checkpoint: &c, Version: r.f.ReadOnly()}, nil
+}
+
+// checkpoint asks the server of a relay.
+func (r *relay) checkpoint(dirty bool) (*ticket, error) {
+	select {
+	case <-r.begun:
+	case <-r.ended:
+	}
+	if r.stopping.Load() { // the server may not read it, and reset the connection
+		return nil, atoll.ErrClosed
+	}
+	if err := r.send(controlMessage{Kind: kindCheckpoint, Dirty: dirty}.request()); err != nil {
+		return nil, err
+	}
+	select {
+	case c := <-r.checkpoints:
+		if c.Unsupported {
+			return nil, fmt.Errorf("%s: %w", c.Reason, atoll.ErrUnsupported)
+		} else if c.Reason != "" {
+			return nil, errors.New(c.Reason)
+		}
+		return c.Ticket, nil
+	case <-r.ended:
+		return nil, atoll.ErrClosed
+	}
+}
+
+// checkpoint answers a relay, unless it has not waited for the last answer.
+func (c *remote) checkpoint(dirty bool) {
+	if c.checkpointing.Swap(true) {
+		return
+	}
+	c.helpers.Go(func() {
+		t, err := c.responder.checkpoint(dirty)
+		answer := controlMessage{Kind: kindCheckpoint, Ticket: t, Unsupported: errors.Is(err, atoll.ErrUnsupported)}
+		if err != nil {
+			answer.Reason = err.Error()
+		}
+		c.checkpointing.Store(false)
+		_ = c.send(answer.reply(), nil) // which has ended the connection then
+	})
+}

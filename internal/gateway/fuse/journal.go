@@ -1,0 +1,412 @@
+package fuse
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"unsafe"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/fs"
+)
+
+// A journal has what a mount needs to go on after a crash of its primary or of its own server: the
+// requests that have changed something since the last checkpoint, with their answers, and the nodes
+// that the kernel holds. It lies in shared memory, which a holder keeps. A process may die between
+// any two stores, so each record is published by one atomic store. It has no checksums, since it
+// never leaves the machine's memory.
+//
+// No request waits for the journal. One that does not fit, or could not be repeated, leaves a gap, and
+// a crash ends the mount until a checkpoint has covered that.
+
+const (
+	journalMagic = 0x01_6e726a_6c6f7461 // "atoljrn", and the version
+
+	// The parts of the memory, after the header.
+	stateBytes = 1 << 20 // each of two: a length and a journalState in JSON
+	maxHolds   = 1 << 24 // of holdRecord
+	ringBytes  = 128 << 20
+
+	freeUnit     = 64 << 10 // a multiple of any page size
+	statesAt     = freeUnit
+	holdsAt      = statesAt + 2*stateBytes
+	ringAt       = holdsAt + maxHolds*16
+	journalBytes = ringAt + ringBytes
+
+	// A checkpoint is due early at so many bytes or requests.
+	checkpointBytes    = ringBytes / 4
+	checkpointRequests = fs.MaxJournal / 2
+)
+
+type journalHeader struct {
+	magic   uint64
+	head    atomic.Uint64 // where the next entry begins; positions in the ring only grow
+	current atomic.Uint32 // which of the two states holds
+	gap     atomic.Uint32 // 1 while a change is missing
+	off     atomic.Uint32 // 1 once the mount can never be recovered
+	holds   atomic.Uint32 // records that were ever used
+}
+
+// journalState is the last checkpoint.
+type journalState struct {
+	Ticket *ticket `json:"ticket"` // nil if there is none
+	Tail   uint64  `json:"tail"`   // the first entry that it may not cover
+}
+
+// holdRecord counts at least as often as the kernel holds a node.
+type holdRecord struct{ node, count atomic.Uint64 }
+
+// entry precedes a request in the ring. One that only fills the end of the ring has 8 bytes of it.
+type entry struct {
+	size       uint32 // up to the next one
+	state      atomic.Uint32
+	answeredAt uint64 // head at that time
+	requestLen uint32
+	answerLen  uint32
+	answer     [replyHeader + unsafe.Sizeof(gofuse.CreateOut{})]byte
+}
+
+// States of an entry.
+const (
+	entryUnused = iota
+	entryAsked
+	entryAnswered
+)
+
+func (e *entry) request() []byte {
+	return unsafe.Slice((*byte)(unsafe.Add(unsafe.Pointer(e), unsafe.Sizeof(*e))), e.requestLen)
+}
+
+// openRequest is one whose answer the journal waits for.
+type openRequest struct {
+	op     uint32
+	size   uint32 // of a WRITE
+	serial uint64 // of a change, from 1
+	entry  *entry // nil if it has none
+	lock   []byte // a request about locks, which gets its entry with its answer
+}
+
+// journal is the memory as one process has mapped it. A nil journal records nothing.
+type journal struct {
+	fd      int
+	mem     []byte
+	header  *journalHeader
+	due     chan struct{} // a checkpoint is
+	standby *standby      // nil if no holder stands by
+
+	mu        sync.Mutex
+	open      map[uint64]openRequest
+	slots     map[uint64]uint32 // of holds, by node
+	freeSlots []uint32
+	tail      uint64 // as in the state, once its memory may be used again
+	entries   int    // from tail on
+	serial    uint64 // of the last change
+	gapSerial uint64 // of the last one that is missing
+	covered   uint64 // of the last one that a checkpoint has made durable
+	resident  bool   // the ring may take memory outside of its entries
+}
+
+// newJournal returns an empty journal, or nil if there is no memory for it.
+func newJournal() *journal {
+	fd, err := unix.MemfdCreate("atoll-journal", unix.MFD_CLOEXEC)
+	if err != nil {
+		return nil
+	}
+	var j *journal
+	if unix.Ftruncate(fd, journalBytes) == nil {
+		if _, err := unix.Pwrite(fd, binary.NativeEndian.AppendUint64(nil, journalMagic), 0); err == nil {
+			j, _ = openJournal(fd) // nil says enough
+		}
+	}
+	if j == nil {
+		closeAll([]int{fd})
+	}
+	return j
+}
+
+// openJournal maps a journal, which takes over the descriptor unless there is an error.
+func openJournal(fd int) (*journal, error) {
+	var st unix.Stat_t
+	if err := unix.Fstat(fd, &st); err != nil || st.Size != journalBytes {
+		return nil, fmt.Errorf("journal of a mount with %d bytes (%v): %w", st.Size, err, atoll.ErrVersion)
+	}
+	mem, err := unix.Mmap(fd, 0, journalBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	if err != nil {
+		return nil, fmt.Errorf("map the journal of a mount: %w", err)
+	}
+	j := &journal{
+		fd: fd, mem: mem, header: (*journalHeader)(unsafe.Pointer(&mem[0])), due: make(chan struct{}, 1),
+		open: map[uint64]openRequest{}, slots: map[uint64]uint32{}, resident: true,
+	}
+	runtime.AddCleanup(j, func(mem []byte) { _ = unix.Munmap(mem) }, mem) // answers may come after close
+	if j.header.magic != journalMagic {
+		return nil, fmt.Errorf("journal of a mount in another format: %w", atoll.ErrVersion)
+	}
+	for i := range min(j.header.holds.Load(), maxHolds) {
+		if h := j.hold(i); h.count.Load() > 0 {
+			j.slots[h.node.Load()] = i
+		} else {
+			j.freeSlots = append(j.freeSlots, i)
+		}
+	}
+	j.tail = j.state().Tail
+	for range j.all() {
+		j.entries++
+	}
+	return j, nil
+}
+
+// close ends the journal and its standby. With keep another process has the memory.
+func (j *journal) close(keep bool) {
+	if j == nil {
+		return
+	}
+	j.standby.stop()
+	if !keep {
+		j.free(statesAt, journalBytes)
+	}
+	closeAll([]int{j.fd})
+}
+
+// free gives the whole pages between two offsets back to the system.
+func (j *journal) free(from, to uint64) {
+	if from, to = (from+freeUnit-1)/freeUnit*freeUnit, to/freeUnit*freeUnit; from < to {
+		_ = unix.Madvise(j.mem[from:to], unix.MADV_REMOVE) // else it stays in use
+	}
+}
+
+func (j *journal) active() bool { return j != nil && j.header.off.Load() == 0 }
+
+func (j *journal) hold(slot uint32) *holdRecord {
+	return (*holdRecord)(unsafe.Pointer(&j.mem[holdsAt+16*int(slot)]))
+}
+
+func (j *journal) entryAt(position uint64) *entry {
+	return (*entry)(unsafe.Pointer(&j.mem[ringAt+position%ringBytes]))
+}
+
+func (j *journal) stateMemory(which uint32) []byte {
+	return j.mem[statesAt+int(which%2)*stateBytes:][:stateBytes]
+}
+
+func (j *journal) state() (s journalState) {
+	mem := j.stateMemory(j.header.current.Load())
+	if n := min(binary.NativeEndian.Uint32(mem), stateBytes-4); json.Unmarshal(mem[4:][:n], &s) != nil {
+		return journalState{}
+	}
+	return s
+}
+
+func (j *journal) setState(s journalState) {
+	text, _ := json.Marshal(s) // it has only numbers and bytes
+	if len(text) > stateBytes-4 {
+		text, _ = json.Marshal(journalState{Tail: s.Tail})
+	}
+	next := j.header.current.Load() + 1
+	binary.NativeEndian.PutUint32(j.stateMemory(next), uint32(copy(j.stateMemory(next)[4:], text)))
+	j.header.current.Store(next)
+}
+
+// ticket returns what to present after a crash, or nil if that would be refused.
+func (j *journal) ticket() *ticket {
+	if !j.active() || j.header.gap.Load() != 0 {
+		return nil
+	}
+	if t := j.state().Ticket; t != nil && t.Checkpoint != nil && (t.Checkpoint.Token != 0 || !t.Lease || t.Version) {
+		return t
+	}
+	return nil
+}
+
+// all yields the entries since the last checkpoint, and their positions. No request is recorded meanwhile.
+func (j *journal) all() iter.Seq2[uint64, *entry] {
+	return func(yield func(uint64, *entry) bool) {
+		for at, head := j.tail, j.header.head.Load(); at < head; {
+			e := j.entryAt(at)
+			if e.size == 0 || e.state.Load() != entryUnused && !yield(at, e) {
+				return
+			}
+			at += uint64(e.size)
+		}
+	}
+}
+
+// reserve returns an unused entry for a request, or nil if there is no room. mu is held.
+func (j *journal) reserve(requestLen int) *entry {
+	size, head := (uint64(unsafe.Sizeof(entry{}))+uint64(requestLen)+7)&^7, j.header.head.Load()
+	fill := ringBytes - head%ringBytes
+	if fill >= size {
+		fill = 0
+	}
+	if j.entries >= checkpointRequests || head-j.tail >= checkpointBytes {
+		select {
+		case j.due <- struct{}{}:
+		default:
+		}
+	}
+	if j.entries >= fs.MaxJournal-1 || head+fill+size-j.tail > ringBytes {
+		return nil
+	}
+	if e := j.entryAt(head); fill > 0 {
+		e.size = uint32(fill)
+		e.state.Store(entryUnused)
+	}
+	e := j.entryAt(head + fill)
+	e.size, e.requestLen = uint32(size), uint32(requestLen)
+	e.state.Store(entryUnused)
+	j.header.head.Store(head + fill + size)
+	j.entries++
+	return e
+}
+
+// miss notes that a change is not in the journal. mu is held.
+func (j *journal) miss() {
+	j.serial++
+	j.gapSerial = j.serial
+	j.header.gap.Store(1)
+}
+
+// asked records a request of the kernel, before anybody acts on it.
+func (j *journal) asked(p []byte) {
+	op := opcode(p)
+	kind := kindOf(op, p)
+	if kind == kindOther || !j.active() {
+		return
+	}
+	r := openRequest{op: op}
+	if op == opWrite {
+		r.size = uint32(len(p) - writeHeaders)
+	} else if kind == kindLocking {
+		r.lock = slices.Clone(p)
+	}
+	j.mu.Lock()
+	switch kind {
+	case kindForgetting:
+		j.forget(p)
+		j.mu.Unlock()
+		return
+	case kindNaming, kindChanging, kindSyncing, kindUnrepeatable:
+		if kind != kindUnrepeatable {
+			r.entry = j.reserve(len(p))
+		}
+		if r.entry == nil {
+			j.miss()
+		}
+		j.serial++
+		r.serial = j.serial
+	}
+	j.open[requestID(p)] = r
+	j.mu.Unlock()
+	if r.entry != nil {
+		copy(r.entry.request(), p)
+		r.entry.state.Store(entryAsked)
+	}
+}
+
+// answer records an answer, and gives it to the kernel.
+func (j *journal) answer(d *device, head, data []byte) unix.Errno {
+	if !j.active() {
+		return d.write(head, data)
+	}
+	id := requestID(head)
+	j.mu.Lock()
+	r, known := j.open[id]
+	if known {
+		j.answered(r, head)
+		if r.serial == 0 {
+			delete(j.open, id)
+		}
+	}
+	j.mu.Unlock()
+	errno := d.write(head, data)
+	if r.serial != 0 { // only now may a checkpoint drop it: the kernel would send it again
+		j.mu.Lock()
+		delete(j.open, id)
+		j.mu.Unlock()
+	}
+	return errno
+}
+
+// answered is the part of answer that needs mu.
+func (j *journal) answered(r openRequest, answer []byte) {
+	errno := replyError(answer)
+	if errno == 0 {
+		for node := range nodesOf(r.op, answer) {
+			j.count(node)
+		}
+	}
+	if r.lock != nil && errno == 0 {
+		if r.entry = j.reserve(len(r.lock)); r.entry == nil {
+			j.miss()
+			return
+		}
+		copy(r.entry.request(), r.lock)
+	}
+	if r.entry == nil {
+		return
+	}
+	// The change may have been made in part, or the kernel may have cached more of it than was.
+	if errno == unix.EIO || errno == unix.ETIMEDOUT || errno == unix.EINTR || len(answer) > len(r.entry.answer) ||
+		r.op == opWrite && (len(answer) < replyHeader+4 || binary.NativeEndian.Uint32(answer[replyHeader:]) != r.size) {
+		j.miss()
+	}
+	r.entry.answerLen, r.entry.answeredAt = uint32(copy(r.entry.answer[:], answer)), j.header.head.Load()
+	r.entry.state.Store(entryAnswered)
+}
+
+// count notes that the kernel is about to hold a node once more. mu is held.
+func (j *journal) count(node uint64) {
+	slot, known := j.slots[node]
+	if !known {
+		if n := len(j.freeSlots); n > 0 {
+			slot, j.freeSlots = j.freeSlots[n-1], j.freeSlots[:n-1]
+		} else if slot = j.header.holds.Add(1) - 1; slot >= maxHolds {
+			j.header.off.Store(1)
+			return
+		}
+		j.slots[node] = slot
+		j.hold(slot).node.Store(node)
+	}
+	j.hold(slot).count.Add(1)
+}
+
+// forget takes a FORGET or BATCH_FORGET. mu is held.
+func (j *journal) forget(p []byte) {
+	release := func(node, n uint64) {
+		slot, known := j.slots[node]
+		if !known {
+			return
+		}
+		h := j.hold(slot)
+		if h.count.Store(h.count.Load() - min(n, h.count.Load())); h.count.Load() == 0 {
+			delete(j.slots, node)
+			j.freeSlots = append(j.freeSlots, slot)
+		}
+	}
+	if opcode(p) == opForget {
+		release(nodeID(p), binary.NativeEndian.Uint64(p[requestHeader:]))
+		return
+	}
+	for q := p[requestHeader+8:]; len(q) >= 16; q = q[16:] {
+		release(binary.NativeEndian.Uint64(q), binary.NativeEndian.Uint64(q[8:]))
+	}
+}
+
+// holds returns how often the kernel holds each node, at most.
+func (j *journal) holds() map[uint64]uint64 {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	all := make(map[uint64]uint64, len(j.slots))
+	for node, slot := range j.slots {
+		all[node] = j.hold(slot).count.Load()
+	}
+	return all
+}

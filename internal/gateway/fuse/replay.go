@@ -1,0 +1,285 @@
+package fuse
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"unsafe"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/fs"
+)
+
+// After a crash a mount gives the primary its journal, in order. The file system is then again what
+// the kernel believes it to be, or the mount is refused. The kernel gets the answers that it may have
+// missed, and sends again all requests that it has none for. These have changed nothing but locks,
+// which can be set twice.
+
+const (
+	// resentBit marks the number of a request that the kernel has sent again.
+	resentBit = 1 << 63
+	// noticeResend asks it to.
+	noticeResend = 7
+	// holdsAtOnce is how many nodes one message of a relay names.
+	holdsAtOnce = 16384
+)
+
+// replayer takes a journal: a responder, or a connection to one.
+type replayer interface {
+	// replay repeats a request. If that had no answer it returns one.
+	replay(request, answer []byte) ([]byte, error)
+	// finish takes the nodes that the kernel holds, and returns those in which it has locks.
+	finish(holds map[uint64]uint64) (locked []uint64, err error)
+}
+
+// replay gives a primary what it may have lost. It can be repeated after an error.
+func (j *journal) replay(to replayer, f *fence) (locked []uint64, err error) {
+	// What was answered before a sync began is durable. Repeating it would undo later changes for a
+	// moment, and for good if the replay broke off.
+	var namesSynced, allSynced uint64
+	synced := map[uint64]uint64{}
+	for at, e := range j.all() {
+		if p := e.request(); kindOf(opcode(p), p) == kindSyncing && e.state.Load() == entryAnswered && replyError(e.answer[:]) == 0 {
+			if nodeID(p) >= hallID {
+				continue
+			}
+			if namesSynced, synced[nodeID(p)] = at, at; opcode(p) == opFsyncDir && nodeID(p) == gofuse.FUSE_ROOT_ID {
+				allSynced = at
+			}
+		}
+	}
+	for _, e := range j.all() {
+		p := e.request()
+		switch kind := kindOf(opcode(p), p); {
+		case kind == kindSyncing:
+		case e.state.Load() == entryAsked:
+			err = j.complete(e, to, f)
+		case replyError(e.answer[:]) != 0, nodeID(p) >= hallID:
+		case kind == kindNaming && e.answeredAt <= namesSynced:
+		case kind == kindChanging && e.answeredAt <= max(allSynced, synced[nodeID(p)]):
+		default:
+			_, err = to.replay(p, e.answer[:e.answerLen])
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return to.finish(j.holds())
+}
+
+// complete gets the answer to a request that was running at the crash.
+func (j *journal) complete(e *entry, to replayer, f *fence) (err error) {
+	p := e.request()
+	var answer []byte
+	if f.stopsRequest(opcode(p), binary.NativeEndian.Uint32(p[32:])) {
+		answer = replyTo(requestID(p), unix.EIO, nil)
+	} else if answer, err = to.replay(p, nil); err != nil {
+		return err
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.answered(openRequest{op: opcode(p), size: uint32(len(p) - writeHeaders), entry: e}, answer)
+	return nil
+}
+
+// resend ends a recovery, before any request is read.
+func (j *journal) resend(d *device) error {
+	for _, e := range j.all() {
+		if e.state.Load() == entryAnswered {
+			d.write(e.answer[:e.answerLen], nil) // refused if the kernel has it
+		}
+	}
+	j.mu.Lock()
+	clear(j.open)
+	j.mu.Unlock()
+	if errno := (&notifier{send: func(p []byte) unix.Errno { return d.write(p, nil) }}).notice(noticeResend, nil); errno != gofuse.OK {
+		return fmt.Errorf("have the kernel send its requests again: %v: %w", errno, ErrNotResumable)
+	}
+	return nil
+}
+
+// recovery is a responder that takes a journal.
+type recovery struct {
+	*responder
+	client  fs.ClientOptions
+	changed map[fs.Change]bool // what the kernel is to ask for again
+}
+
+// refusal makes the end of a session the end of its mount.
+func refusal(err error) error {
+	if errors.Is(err, fs.ErrNoSession) {
+		return fmt.Errorf("%v: %w", err, ErrNotResumable)
+	}
+	return err
+}
+
+func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
+	r, p, op := s.raw, slices.Clone(request), opcode(request) // the library changes it
+	if least := max(int(guestRequestSize(op)), requestHeader); len(p) < least || len(before) > 0 && len(before) < replyHeader {
+		return nil, fmt.Errorf("request of %d bytes in a journal: %w", len(p), atoll.ErrInvalid)
+	}
+	kind := kindOf(op, p)
+	if kind == kindLocking {
+		return s.run(p), nil
+	} else if kind != kindNaming && kind != kindChanging {
+		return nil, fmt.Errorf("request %d in a journal: %w", op, atoll.ErrInvalid)
+	}
+	applied, answered := r.c.Applied(requestID(p)&^resentBit), len(before) > 0
+	succeeded := applied || answered
+	var ino uint64
+	for node := range nodesOf(op, before) {
+		ino = node
+		s.changed[fs.Change{Ino: node}] = true
+	}
+	s.changed[fs.Change{Ino: r.node(nodeID(p)), Data: op == opWrite && !answered}] = true
+	var doubt bool
+	err = r.c.Replay(ino, func() {
+		switch {
+		case kind == kindNaming && applied && (answered || !returnsNode(op)):
+			answer = replyTo(requestID(p), 0, nil)
+		case op == opWrite && !s.pinAppend(p, answered):
+			doubt = true
+		case op == opSetXattr && succeeded:
+			clear(p[requestHeader+4:][:4]) // XATTR_CREATE and XATTR_REPLACE
+			fallthrough
+		default:
+			answer = s.run(p)
+		}
+	})
+	if err != nil {
+		return nil, refusal(err)
+	}
+	if doubt {
+		return nil, fmt.Errorf("an append may or may not have been made: %w", ErrNotResumable)
+	}
+	switch errno := replyError(answer); {
+	case errno == unix.ENODATA && op == opRemoveXattr && succeeded:
+		return replyTo(requestID(p), 0, nil), nil
+	case errno == unix.EIO, errno == unix.ETIMEDOUT, errno == unix.EINTR:
+		return nil, fmt.Errorf("replay FUSE request %d: %v: %w", op, errno, atoll.ErrUnavailable)
+	case errno == unix.ESTALE && kind == kindChanging: // the file was deleted later, which the index has
+	case errno != 0 && succeeded, op == opWrite && answered && !slices.Equal(answer, before):
+		return nil, fmt.Errorf("FUSE request %d cannot be repeated (%v): %w", op, errno, ErrNotResumable)
+	}
+	return answer, nil
+}
+
+// pinAppend makes an append a write at the offset that the kernel has named. An answered one was made
+// there, or the session has no token (see raw.append). It reports false if that is not known.
+func (s *recovery) pinAppend(p []byte, answered bool) bool {
+	in := (*gofuse.WriteIn)(unsafe.Pointer(&p[0]))
+	if !appends(in) {
+		return true
+	}
+	in.Flags &^= unix.O_APPEND
+	a, err := s.raw.c.Attr(in.NodeId)
+	return answered || !s.raw.c.Diverged() || err != nil || a.Size == int64(in.Offset)
+}
+
+// run returns the library's answer to a request that asks for no data.
+func (s *recovery) run(p []byte) []byte {
+	out := make([]byte, replyRoom)
+	n, st := s.library.HandleRequest([][]byte{p}, [][]byte{out})
+	if !st.Ok() || n < replyHeader {
+		return replyTo(requestID(p), unix.Errno(st), nil)
+	}
+	return out[:n]
+}
+
+func (s *recovery) finish(holds map[uint64]uint64) ([]uint64, error) {
+	r := s.raw
+	if r.past != nil {
+		r.past.restoreLost(holds)
+	}
+	maps.DeleteFunc(holds, func(node, _ uint64) bool { return node >= hallID })
+	if err := r.c.Recovered(r.ctx(), holds, s.client, r.recall); err != nil {
+		return nil, refusal(err)
+	}
+	if r.asks { // it may have missed notices, or have read what others have lost
+		for node := range holds {
+			s.changed[fs.Change{Ino: node, Data: true}] = true
+		}
+	}
+	r.notices.backlog = slices.Collect(maps.Keys(s.changed))
+	r.server.muted.Store(false)
+	s.responder.recovery = nil
+	return r.c.Locked(), nil
+}
+
+// remoteRecovery is the replayer at the other end of a relay's connection.
+type remoteRecovery struct{ conn net.Conn }
+
+func (c remoteRecovery) replay(request, answer []byte) ([]byte, error) {
+	p := make([]byte, requestHeader, requestHeader+len(answer)+len(request))
+	binary.NativeEndian.PutUint32(p, uint32(cap(p)))
+	binary.NativeEndian.PutUint32(p[4:], opReplay)
+	binary.NativeEndian.PutUint64(p[8:], controlID)
+	binary.NativeEndian.PutUint64(p[16:], uint64(len(answer)))
+	if err := send(c.conn, append(append(p, answer...), request...)); err != nil || len(answer) > 0 {
+		return nil, unreachable(err)
+	}
+	m, err := awaitControl(c.conn, kindReplayed)
+	if err == nil && len(m.Answer) < replyHeader {
+		err = fmt.Errorf("answer of %d bytes: %w", len(m.Answer), atoll.ErrInvalid)
+	}
+	return m.Answer, err
+}
+
+func (c remoteRecovery) finish(holds map[uint64]uint64) ([]uint64, error) {
+	for nodes := range slices.Chunk(slices.Collect(maps.Keys(holds)), holdsAtOnce) {
+		m := controlMessage{Kind: kindHolds, Holds: map[uint64]uint64{}}
+		for _, node := range nodes {
+			m.Holds[node] = holds[node]
+		}
+		if err := send(c.conn, m.request()); err != nil {
+			return nil, unreachable(err)
+		}
+	}
+	if err := send(c.conn, controlMessage{Kind: kindReplayed}.request()); err != nil {
+		return nil, unreachable(err)
+	}
+	m, err := awaitControl(c.conn, kindResumed)
+	return m.Locked, err
+}
+
+// recover takes a message of a remoteRecovery.
+func (c *remote) recover(p []byte) (err error) {
+	defer func() { c.refuse(err) }()
+	s := c.responder.recovery
+	if opcode(p) == opReplay && len(p) >= 2*requestHeader && nodeID(p) <= uint64(len(p)-2*requestHeader) {
+		before := p[requestHeader:][:nodeID(p)]
+		answer, err := s.replay(p[requestHeader+len(before):], before)
+		if err != nil || len(before) > 0 {
+			return err
+		}
+		return c.send(controlMessage{Kind: kindReplayed, Answer: answer}.reply(), nil)
+	}
+	m, err := parseControl(p, requestHeader)
+	switch {
+	case err != nil:
+		return err
+	case m.Kind == kindHolds && len(c.holds) <= maxHolds:
+		maps.Copy(c.holds, m.Holds)
+		return nil
+	case m.Kind != kindReplayed:
+		return fmt.Errorf("control message %q of a mount during its recovery: %w", m.Kind, atoll.ErrInvalid)
+	}
+	c.beginning.Lock()
+	defer c.beginning.Unlock()
+	locked, err := s.finish(c.holds)
+	if c.holds = nil; err != nil {
+		return err
+	}
+	if err := c.send(controlMessage{Kind: kindResumed, Locked: locked}.reply(), nil); err != nil {
+		return err
+	}
+	c.responder.start()
+	c.ready.Store(true)
+	return nil
+}

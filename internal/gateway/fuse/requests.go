@@ -1,0 +1,111 @@
+package fuse
+
+import (
+	"encoding/binary"
+	"iter"
+	"unsafe"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+)
+
+// Requests that the journal knows, besides those of the relay and the screen.
+const (
+	opLookup      = 1
+	opSetAttr     = 4
+	opSymlink     = 6
+	opMknod       = 8
+	opMkdir       = 9
+	opUnlink      = 10
+	opRmdir       = 11
+	opRename      = 12
+	opLink        = 13
+	opWrite       = 16
+	opFsync       = 20
+	opSetXattr    = 21
+	opRemoveXattr = 24
+	opFsyncDir    = 30
+	opCreate      = 35
+	opFallocate   = 43
+	opRename2     = 45
+	opCopyRange   = 47
+	opTmpfile     = 51
+)
+
+// requestKind says what a request means for a recovery.
+type requestKind int
+
+const (
+	kindOther        requestKind = iota // the kernel can send it again
+	kindFinding                         // its answer has nodes
+	kindForgetting                      // it gives nodes back
+	kindNaming                          // it changes names, and is replayed unless the index has it
+	kindChanging                        // it changes one inode, and is replayed unless that was synced later
+	kindSyncing                         // it makes earlier ones durable
+	kindLocking                         // it changes locks
+	kindUnrepeatable                    // its outcome depends on a state that a crash may not leave
+)
+
+func kindOf(op uint32, p []byte) requestKind {
+	switch op {
+	case opLookup, opReadDirPlus:
+		return kindFinding
+	case opForget, opForgetMany:
+		return kindForgetting
+	case opSymlink, opMknod, opMkdir, opUnlink, opRmdir, opRename, opRename2, opLink, opCreate, opTmpfile:
+		return kindNaming
+	case opWrite, opSetAttr, opFallocate, opSetXattr, opRemoveXattr:
+		return kindChanging
+	case opFsync, opFsyncDir:
+		return kindSyncing
+	case opSetLock, opWaitLock, opFlush, opRelease:
+		return kindLocking
+	case opCopyRange:
+		return kindUnrepeatable
+	case opIoctl:
+		if setsFlags(binary.NativeEndian.Uint32(p[unsafe.Offsetof(gofuse.IoctlIn{}.Cmd):])) {
+			return kindUnrepeatable
+		}
+	}
+	return kindOther
+}
+
+func nodeID(p []byte) uint64 { return binary.NativeEndian.Uint64(p[16:]) }
+
+// returnsNode reports whether a successful answer to a request begins with an entry.
+func returnsNode(op uint32) bool {
+	switch op {
+	case opLookup, opSymlink, opMknod, opMkdir, opLink, opCreate, opTmpfile:
+		return true
+	}
+	return false
+}
+
+// nodesOf yields the nodes that the kernel holds once more after a successful answer.
+func nodesOf(op uint32, answer []byte) iter.Seq[uint64] {
+	const (
+		entrySize  = int(unsafe.Sizeof(gofuse.EntryOut{}))
+		direntSize = 24 // inode, offset, length of the name (4), type (4)
+		pollNode   = ^uint64(0)
+	)
+	return func(yield func(uint64) bool) {
+		if len(answer) < replyHeader || op != opReadDirPlus && !returnsNode(op) {
+			return
+		}
+		for rest := answer[replyHeader:]; len(rest) >= entrySize; {
+			if node := binary.NativeEndian.Uint64(rest); node != 0 && node != pollNode && !yield(node) {
+				return
+			}
+			if op != opReadDirPlus || len(rest) < entrySize+direntSize {
+				return
+			}
+			name := int(binary.NativeEndian.Uint32(rest[entrySize+16:]))
+			rest = rest[min(len(rest), (entrySize+direntSize+name+7)&^7):]
+		}
+	}
+}
+
+// canResend reports whether the kernel of an INIT sends unanswered requests again on demand (Linux 6.9).
+func canResend(init []byte) bool {
+	const flags2 = requestHeader + 16
+	return len(init) >= flags2+4 && binary.NativeEndian.Uint32(init[flags2:])&(gofuse.CAP_HAS_RESEND>>32) != 0
+}

@@ -1,0 +1,559 @@
+package fs
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// A session can outlive a crash of the primary, or of its mount's server. The mount keeps a journal
+// of its changes since its last Checkpoint, and replays it: Recover, Replay, Recovered. That gives
+// the state which its kernel knows only if no other client has changed or locked anything since the
+// checkpoint. So a checkpoint returns a token, which the index stores, and another client revokes
+// that durably before it does either (F10).
+
+const (
+	// recoveryGrace is how long a crashed session with a token keeps others from changes and locks.
+	recoveryGrace = 3 * time.Second
+	// maxCheckpointLocks bounds the locks of a session that can be recovered.
+	maxCheckpointLocks = 4096
+)
+
+// errRevoked says that a journal cannot be replayed.
+var errRevoked = fmt.Errorf("another client has changed or locked files around the crash: %w", ErrNoSession)
+
+// recoveries are the sessions that the index has in keyRecovery.
+type recoveries struct {
+	replaying sync.Mutex // held while a request is replayed, and while a token is revoked
+
+	mu     sync.Mutex // held while the record is changed and stored
+	list   []*Client
+	hidden bool // the index is not to have the record: a version is being made
+}
+
+// recoverable is the part of a session that is about crashes.
+type recoverable struct {
+	journal    bool          // see SessionOptions
+	token      atomic.Uint64 // changed under recoveries.mu; 0 only once the index says so
+	disturbed  atomic.Bool   // another client has changed or locked something since the last checkpoint
+	diverged   atomic.Bool   // or ever
+	marks      atomic.Uint64 // requests that were marked as applied
+	holdsAll   atomic.Bool   // the primary has crashed: its holds and locks are not known
+	crashed    atomic.Int64  // when it crashed or last replayed something (Unix nanoseconds); else 0
+	replay     atomic.Pointer[replay]
+	disconnect func() // guarded by recoveries.mu; nil while nobody serves it
+}
+
+// replay is a recovery under way.
+type replay struct {
+	token   uint64            // of the mount's checkpoint
+	applied map[uint64]uint64 // requests that the index has, and the inodes that they returned
+	locks   lockTable         // what the session's locks will be
+	ino     uint64            // for the inode that the present request makes; 0 for a new number
+}
+
+// InodeLock is a lock and its file.
+type InodeLock struct {
+	Ino uint64 `json:"ino"`
+	Lock
+}
+
+// Checkpoint is what a mount needs for Recover, besides its later changes.
+type Checkpoint struct {
+	Session uint64      `json:"session"`         // 0 if it cannot be recovered
+	Token   uint64      `json:"token,omitempty"` // 0 while other clients are at work
+	Locks   []InodeLock `json:"locks,omitempty"`
+}
+
+// ReadOnly reports whether nothing can change in the file system, as in a version.
+func (f *FS) ReadOnly() bool { return f.opts.ReadOnly }
+
+// For returns the client for one request of its kernel, whose number must be unique. If that changes
+// names or extended attributes, Applied tells after a crash whether it has.
+func (c *Client) For(request uint64) *Client {
+	if c.session == nil || !c.session.journal {
+		return c
+	}
+	return &Client{id: c.id, session: c.session, f: c.f, o: c.o, holds: c.holds, changing: c.changing, request: request}
+}
+
+// begin is FS.begin for a change by this client; end lets it out.
+func (c *Client) begin() error {
+	if err := c.announce(); err != nil {
+		return err
+	}
+	err := c.f.begin()
+	if err != nil {
+		c.changing.Add(-1)
+	}
+	return err
+}
+
+func (c *Client) end() {
+	c.f.end()
+	c.changing.Add(-1)
+}
+
+// announce revokes the tokens of all other sessions. The caller takes one from c.changing when its
+// change is made and told. The trash only follows the changes of others.
+func (c *Client) announce() error {
+	c.changing.Add(1)
+	if c == c.f.trash.c || c.replaying() != nil {
+		return nil
+	}
+	err := c.disturbOthers(true)
+	if err != nil {
+		c.changing.Add(-1)
+	}
+	return err
+}
+
+func (c *Client) disturbOthers(patient bool) error {
+	for _, o := range c.f.clients.all() {
+		if o.session == nil || o.id == c.id {
+			continue
+		}
+		if patient {
+			o.awaitRecovery()
+		}
+		if err := o.Revoke(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitCrashed revokes the tokens of the crashed sessions that do not come back in time, for a client
+// that wants the lease: its kernel would grant locks without knowing theirs.
+func (c *Client) awaitCrashed() error {
+	for _, o := range c.f.clients.all() {
+		if o.session == nil {
+			continue
+		}
+		if o.awaitRecovery(); o.session.crashed.Load() != 0 {
+			if err := o.Revoke(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// awaitRecovery returns when the session is not in its grace period.
+func (c *Client) awaitRecovery() {
+	for s := c.session; ; <-time.After(10 * time.Millisecond) {
+		crashed := s.crashed.Load()
+		if crashed == 0 || s.token.Load() == 0 || time.Since(time.Unix(0, crashed)).Abs() > recoveryGrace || c.f.open.Err() != nil {
+			return
+		}
+	}
+}
+
+// Revoke keeps the journal of a session from being replayed, until a later checkpoint. The session
+// calls it itself before a change that would come out differently a second time.
+func (c *Client) Revoke() error {
+	s, r := c.session, &c.f.recoveries
+	if s == nil {
+		return nil
+	}
+	if !s.disturbed.Load() {
+		s.diverged.Store(true)
+		s.disturbed.Store(true)
+	}
+	if s.token.Load() == 0 {
+		return nil
+	}
+	r.replaying.Lock()
+	r.mu.Lock()
+	var err error
+	if s.token.Load() != 0 {
+		if err = c.f.storeRecoveries(c); err == nil {
+			s.token.Store(0)
+		}
+	}
+	r.mu.Unlock()
+	r.replaying.Unlock()
+	if err == nil && s.crashed.Load() != 0 {
+		c.f.dropCrashed(func(o *Client) bool { return o == c && c.needsToken() })
+	}
+	return err
+}
+
+// needsToken reports whether the session's kernel may have caches or locks.
+func (c *Client) needsToken() bool { return c.HasLease() || len(c.Locked()) > 0 }
+
+// Sync is FS.Sync for a program that relies on it.
+func (c *Client) Sync(ctx context.Context) error {
+	if err := c.announce(); err != nil { // a replay that breaks off could undo what this has promised
+		return err
+	}
+	defer c.changing.Add(-1)
+	return c.f.Sync(ctx)
+}
+
+// Checkpoint makes the session one that can be recovered, from a state that has all changes which
+// have returned. With dirty false there were none since the last call. informed reports whether the
+// kernel has heard of all that Notify was told. Calls must not overlap.
+func (c *Client) Checkpoint(ctx context.Context, dirty bool, informed func() bool) (Checkpoint, error) {
+	f, s := c.f, c.session
+	locks := c.heldLocks(&f.locks)
+	switch {
+	case !s.journal || len(locks) > maxCheckpointLocks || !f.opts.ReadOnly && f.opts.Epoch == 0:
+		return Checkpoint{}, nil
+	case f.opts.ReadOnly:
+		return Checkpoint{Session: f.versionID(), Locks: locks}, nil
+	}
+	quiet := !s.disturbed.Swap(false)
+	if slices.ContainsFunc(f.clients.all(), func(o *Client) bool { return o != c && o.changing.Load() > 0 }) {
+		quiet = false
+		s.disturbed.Store(true) // it may go on until the next checkpoint has begun
+	}
+	renew := quiet && s.token.Load() == 0 && !(c.HasLease() && (f.locks.hasOthers(c) || !informed()))
+	if dirty || renew {
+		if err := f.Sync(ctx); err != nil {
+			return Checkpoint{}, err
+		}
+	}
+	token, err := c.register(renew)
+	return Checkpoint{Session: c.id, Token: token, Locks: locks}, err
+}
+
+// register has the index list the session, with renew under a new token, and returns its token.
+func (c *Client) register(renew bool) (token uint64, err error) {
+	f, s, r := c.f, c.session, &c.f.recoveries
+	if err := f.enter(); err != nil {
+		return 0, err
+	}
+	defer f.exit()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	listed := slices.Contains(r.list, c)
+	if listed && !renew {
+		return s.token.Load(), nil
+	}
+	if err := f.index.prepare(); err != nil {
+		return 0, err
+	}
+	if !listed {
+		r.list = append(r.list, c)
+	}
+	if renew {
+		s.token.Store(uint64(time.Now().UnixNano()) ^ f.opts.Epoch<<48 | 1)
+		if s.disturbed.Load() { // by one who has not seen the token
+			s.token.Store(0)
+		}
+	}
+	return s.token.Load(), f.storeRecoveries(nil)
+}
+
+// unregister makes the session one that cannot be recovered.
+func (c *Client) unregister() {
+	f, s, r := c.f, c.session, &c.f.recoveries
+	if s == nil || !s.journal {
+		return
+	}
+	f.users.Add(1) // not enter, which may wait for the medium's lease
+	defer f.exit()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if f.closed.Load() {
+		return
+	}
+	if i := slices.Index(r.list, c); i >= 0 {
+		r.list = slices.Delete(r.list, i, i+1)
+		if f.storeRecoveries(nil) != nil { // the file system has failed then
+			return
+		}
+		s.token.Store(0)
+	}
+	if s.marks.Swap(0) > 0 {
+		b := f.index.batch()
+		dropMarks(b, c.id)
+		_ = b.commit() // as above
+	}
+}
+
+// Abandon is Close for a client whose mount may come back with its journal. None of its calls runs.
+func (c *Client) Abandon() {
+	s, r := c.session, &c.f.recoveries
+	c.Suspend()
+	r.mu.Lock()
+	listed := slices.Contains(r.list, c)
+	if s.disconnect = nil; listed {
+		s.replay.Store(nil)
+		s.crashed.Store(time.Now().UnixNano())
+	}
+	r.mu.Unlock()
+	if !listed {
+		c.Close()
+		return
+	}
+	c.f.dropCrashed(func(o *Client) bool { return o == c && s.token.Load() == 0 && c.needsToken() })
+}
+
+// dropCrashed ends the crashed sessions that are due, unless they are being recovered. That fails then.
+func (f *FS) dropCrashed(due func(*Client) bool) {
+	r := &f.recoveries
+	for _, c := range f.clients.all() {
+		if s := c.session; s == nil || s.crashed.Load() == 0 || !due(c) {
+			continue
+		}
+		r.mu.Lock()
+		drop := c.session.replay.Load() == nil && c.session.crashed.Swap(0) != 0
+		r.mu.Unlock()
+		if drop {
+			c.Close()
+		}
+	}
+}
+
+// Recover begins to continue a session from a checkpoint. The caller has each later request that
+// changed something run by Replay, and then calls Recovered. After an error of these, call Close or
+// Abandon. ErrBusy means that the mount's former connection has yet to end.
+func (f *FS) Recover(from Checkpoint, o ClientOptions) (*Client, error) {
+	if err := f.enter(); err != nil {
+		return nil, err
+	}
+	defer f.exit()
+	p := &replay{token: from.Token, locks: lockTable{files: map[uint64][]heldLock{}, changed: make(chan struct{})}}
+	c, err := f.claimCrashed(from.Session, o, p)
+	if err != nil {
+		return nil, err
+	}
+	for _, l := range from.Locks {
+		p.locks.put(l.Ino, heldLock{LockHolder{c, l.Owner, l.Flock}, l.Lock})
+	}
+	if c.HasLease() && !c.hasToken(p) {
+		err = errRevoked
+	} else {
+		p.applied, err = c.loadMarks()
+	}
+	if err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+func (f *FS) claimCrashed(id uint64, o ClientOptions, p *replay) (*Client, error) {
+	if f.opts.ReadOnly {
+		if id == 0 || id != f.versionID() {
+			return nil, ErrNoSession
+		}
+		c := f.Attach(o)
+		c.Suspend()
+		p.token = 0
+		c.session.replay.Store(p)
+		return c, nil
+	}
+	r := &f.recoveries
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	i := slices.IndexFunc(r.list, func(c *Client) bool { return c.id == id && c.session.owner == o.Session.Owner })
+	if i < 0 {
+		return nil, ErrNoSession
+	}
+	c := r.list[i]
+	s := c.session
+	if s.crashed.Load() == 0 || s.replay.Load() != nil {
+		if s.disconnect != nil {
+			go s.disconnect()
+		}
+		return nil, fmt.Errorf("recover a mount that is still connected: %w", atoll.ErrBusy)
+	}
+	s.disconnect = o.Session.Disconnect
+	s.crashed.Store(time.Now().UnixNano())
+	s.replay.Store(p)
+	c.o.Demoted = nil
+	return c, nil
+}
+
+func (c *Client) hasToken(p *replay) bool { return p.token != 0 && p.token == c.session.token.Load() }
+
+// replaying returns the recovery that is under way, or nil.
+func (c *Client) replaying() *replay {
+	if c.session == nil {
+		return nil
+	}
+	return c.session.replay.Load()
+}
+
+// Diverged reports whether the session's kernel may be wrong about where a file ends.
+func (c *Client) Diverged() bool { return c.session.diverged.Load() }
+
+// Applied reports whether the index has the change of a request (see For), during a recovery.
+func (c *Client) Applied(request uint64) bool {
+	_, ok := c.replaying().applied[request]
+	return ok
+}
+
+// Replay calls fn, which repeats a change with this client, unless another client has come between.
+// If the change has made an inode before, ino is its number.
+func (c *Client) Replay(ino uint64, fn func()) error {
+	p, r := c.replaying(), &c.f.recoveries
+	if !c.hasToken(p) {
+		return errRevoked
+	}
+	c.changing.Add(1)
+	defer c.changing.Add(-1)
+	if err := c.disturbOthers(false); err != nil { // two that waited for each other would both lose
+		return err
+	}
+	r.replaying.Lock()
+	defer r.replaying.Unlock()
+	if !c.hasToken(p) {
+		return errRevoked
+	}
+	c.session.crashed.Store(time.Now().UnixNano())
+	p.ino = ino
+	fn()
+	return nil
+}
+
+// numberFor returns the number of an inode that a client makes.
+func (c *Client) numberFor(b *batch) (uint64, error) {
+	p := c.replaying()
+	if p == nil || p.ino == 0 {
+		return c.f.newIno(b), nil
+	}
+	in, err := c.f.get(p.ino)
+	if err == nil {
+		c.f.put(in)
+	}
+	if err != ErrStale || p.ino >= c.f.first {
+		return 0, fmt.Errorf("inode %d cannot be made again (%v): %w", p.ino, err, atoll.ErrConflict)
+	}
+	return p.ino, nil
+}
+
+// madeBefore returns the inode that the client's request has made or linked before a crash.
+func (c *Client) madeBefore() (ino uint64, ok bool) {
+	if p := c.replaying(); p != nil {
+		ino, ok = p.applied[c.request]
+	}
+	return ino, ok
+}
+
+// Recovered makes what was replayed durable, and is then like Resume. holds are all inodes that the
+// kernel holds, and how often. The caller has it drop what it has cached of them, and calls CaughtUp.
+func (c *Client) Recovered(ctx context.Context, holds map[uint64]uint64, o ClientOptions, recall func()) error {
+	f, s, p := c.f, c.session, c.replaying()
+	if err := f.Sync(ctx); err != nil {
+		return err
+	}
+	if err := f.enter(); err != nil {
+		return err
+	}
+	defer f.exit()
+	if err := c.adopt(p, o, recall); err != nil {
+		return err
+	}
+	before := c.sortedHolds()
+	for ino, n := range holds {
+		shard := &c.holds[ino%64]
+		shard.Lock()
+		shard.m[ino] = n
+		shard.Unlock()
+	}
+	s.crashed.Store(0)
+	s.replay.Store(nil)
+	for _, h := range before {
+		if holds[h.ino] == 0 {
+			c.Forget(h.ino, h.count)
+		}
+	}
+	return c.releaseUnknown()
+}
+
+// adopt gives a recovered session its locks and callbacks.
+func (c *Client) adopt(p *replay, o ClientOptions, recall func()) error {
+	f, s, t := c.f, c.session, &c.f.locks
+	f.recoveries.replaying.Lock()
+	defer f.recoveries.replaying.Unlock()
+	locks := c.heldLocks(&p.locks)
+	if (c.HasLease() || len(locks) > 0) && !c.hasToken(p) {
+		return errRevoked
+	}
+	if !s.holdsAll.Load() { // only its connection was lost
+		locks = nil
+	} else if len(locks) > 0 && f.clients.lessee.Load() != nil { // whose kernel may have granted them
+		return errRevoked
+	}
+	t.mu.Lock()
+	if f.closing.Load() { // it would not be asked to pause
+		t.mu.Unlock()
+		return fmt.Errorf("recover a mount: %w", atoll.ErrClosed)
+	}
+	for _, l := range locks {
+		t.put(l.Ino, heldLock{LockHolder{c, l.Owner, l.Flock}, l.Lock})
+	}
+	s.place, s.pause, s.next = o.Session.Place, o.Session.Pause, o.Lock
+	t.mu.Unlock()
+	c.o.Demoted, c.o.MaxLocks = o.Demoted, o.MaxLocks
+	c.KeepAtime(o.KeepAtime)
+	s.recall.Store(&recall)
+	s.mu.Lock()
+	s.notify, s.missed = o.Notify, map[Change]struct{}{}
+	s.mu.Unlock()
+	return nil
+}
+
+// releaseUnknown deletes the inodes without a name that were kept because a crashed session's kernel
+// might hold them.
+func (c *Client) releaseUnknown() error {
+	f := c.f
+	if c.session == nil || !c.session.holdsAll.Swap(false) {
+		return nil
+	}
+	f.users.Add(1)
+	defer f.exit()
+	if f.closed.Load() {
+		return nil
+	}
+	return f.eachOrphan(func(ino uint64) error {
+		f.released(ino)
+		return nil
+	})
+}
+
+// heldLocks returns the client's locks in a table.
+func (c *Client) heldLocks(t *lockTable) (locks []InodeLock) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for ino, list := range t.files {
+		for _, h := range list {
+			if h.Client == c {
+				locks = append(locks, InodeLock{ino, h.Lock})
+			}
+		}
+	}
+	return locks
+}
+
+// hasOthers reports whether any other client has a lock.
+func (t *lockTable) hasOthers(c *Client) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, list := range t.files {
+		if slices.ContainsFunc(list, func(h heldLock) bool { return h.Client != c }) {
+			return true
+		}
+	}
+	return false
+}
+
+// unlockFile is Client.Unlock during a replay.
+func (p *replay) unlockFile(ino, file uint64) {
+	for _, h := range p.locks.files[ino] {
+		if h.File == file {
+			h.From, h.To, h.Kind = 0, math.MaxInt64, Unlock
+			p.locks.put(ino, h)
+		}
+	}
+}

@@ -1,0 +1,201 @@
+package fs
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+const (
+	recoveryMagic   = "atollrec"
+	recoveryVersion = 1
+	// MaxJournal is how many requests a journal may have. The index remembers as many of each session.
+	MaxJournal = 1 << 16
+	// lostNumbers is how many inode numbers are left out after a crash, because a kernel may know
+	// them from batches that were lost. The memtables cannot hold so many inodes.
+	lostNumbers = 1 << 22
+)
+
+// Sessions that can be recovered: "atollrec", then unsigned varints. A list or a text begins with its
+// length. The record holds for the next epoch only, and no version has it.
+//
+//	version (1), medium, epoch in which it was written
+//	list of sessions:
+//	  number, token (0 for none), flags (1 has the lease, 2 has seen changes of others),
+//	  owner (text), place (text)
+type storedRecoveries struct {
+	medium, epoch uint64
+	list          []storedRecovery
+}
+
+type storedRecovery struct {
+	id, token       uint64
+	lease, diverged bool
+	owner, place    string
+}
+
+func (r *storedRecoveries) encode() []byte {
+	b := appendVarints([]byte(recoveryMagic), recoveryVersion, r.medium, r.epoch, uint64(len(r.list)))
+	for _, s := range r.list {
+		b = appendVarints(b, s.id, s.token, bit(s.lease)|bit(s.diverged)<<1)
+		b = append(appendVarints(b, uint64(len(s.owner))), s.owner...)
+		b = append(appendVarints(b, uint64(len(s.place))), s.place...)
+	}
+	return b
+}
+
+func appendVarints(b []byte, numbers ...uint64) []byte {
+	for _, n := range numbers {
+		b = binary.AppendUvarint(b, n)
+	}
+	return b
+}
+
+func decodeRecoveries(b []byte) (storedRecoveries, error) {
+	if len(b) < len(recoveryMagic) || string(b[:len(recoveryMagic)]) != recoveryMagic {
+		return storedRecoveries{}, fmt.Errorf("sessions to recover: wrong magic: %w", atoll.ErrCorrupt)
+	}
+	v := &varints{rest: b[len(recoveryMagic):]}
+	if version := v.number(); version != recoveryVersion {
+		return storedRecoveries{}, fmt.Errorf("sessions to recover in format %d: %w", version, atoll.ErrVersion)
+	}
+	r := storedRecoveries{medium: v.number(), epoch: v.number(), list: readList(v, func() storedRecovery {
+		id, token, flags := v.number(), v.number(), v.atMost(3)
+		return storedRecovery{id, token, flags&1 != 0, flags&2 != 0, v.text(), v.text()}
+	})}
+	if v.bad || len(v.rest) > 0 {
+		return storedRecoveries{}, fmt.Errorf("sessions to recover: %w", atoll.ErrCorrupt)
+	}
+	return r, nil
+}
+
+// storeRecoveries writes the record durably, without the token of revoked, which may be nil.
+// recoveries.mu is held. An error fails the file system: the index may have a token that is void.
+func (f *FS) storeRecoveries(revoked *Client) error {
+	f.users.Add(1)
+	defer f.exit()
+	if f.closed.Load() {
+		return atoll.ErrClosed
+	}
+	r := storedRecoveries{medium: f.opts.Medium, epoch: f.opts.Epoch}
+	for _, c := range f.recoveries.list {
+		s := c.session
+		r.list = append(r.list, storedRecovery{c.id, s.token.Load() * bit(c != revoked), c.HasLease(), s.diverged.Load(), s.owner, s.home})
+	}
+	b := f.index.batch()
+	if len(r.list) == 0 || f.recoveries.hidden {
+		b.delete([]byte{keyRecovery})
+	} else {
+		b.set([]byte{keyRecovery}, r.encode())
+	}
+	if err := b.commit(); err != nil {
+		return err
+	}
+	err := f.index.sync()
+	if err != nil {
+		f.index.Fail(err)
+	}
+	return err
+}
+
+// hideRecoveries takes the record out of the index, or puts it back. A version that had it could
+// be restored, and pass for the state that a crash has left.
+func (f *FS) hideRecoveries(hide bool) error {
+	r := &f.recoveries
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.hidden = hide; len(r.list) == 0 {
+		return nil
+	}
+	return f.storeRecoveries(nil)
+}
+
+// loadRecoveries attaches the sessions that the previous epoch has left, as crashed ones.
+func (f *FS) loadRecoveries() error {
+	found := false
+	from, to := []byte{keyRecovery}, []byte{keyRecovery + 1}
+	err := f.index.scan(from, to, func(_, _ []byte) (bool, error) { found = true; return false, nil })
+	if err != nil || !found {
+		return err
+	}
+	v, err := f.index.get(from)
+	var r storedRecoveries
+	if err == nil {
+		if r, err = decodeRecoveries(v); err != nil {
+			f.log.Warn("sessions of mounts not read; their open files will return errors", "err", err)
+		}
+	} else if err != ErrNotExist {
+		return err
+	}
+	r.list = slices.DeleteFunc(r.list, func(s storedRecovery) bool {
+		return s.lease && (s.token == 0 || f.clients.lessee.Load() != nil)
+	})
+	usable := len(r.list) > 0 && !f.opts.Restored && r.medium == f.opts.Medium && r.epoch+1 == f.opts.Epoch
+	if usable {
+		if err := f.index.prepare(); err != nil {
+			return err
+		}
+	}
+	b := f.index.batch()
+	if !usable || !f.index.Prepared() { // without free space no token could be revoked
+		b.drop(from, to)
+		return b.commit()
+	}
+	f.first += lostNumbers
+	f.next.Store(f.first)
+	b.set([]byte{keyNext}, count(int64(f.first)))
+	if err := b.commit(); err != nil {
+		return err
+	}
+	for _, stored := range r.list {
+		c := f.Attach(ClientOptions{Hold: true, Session: &SessionOptions{Owner: stored.owner, Place: stored.place, Journal: true}})
+		c.id = stored.id
+		c.shared.Store(true)
+		s := c.session
+		s.token.Store(stored.token)
+		s.diverged.Store(stored.diverged)
+		s.holdsAll.Store(true)
+		s.crashed.Store(time.Now().UnixNano())
+		if stored.lease {
+			f.clients.lessee.Store(c)
+		}
+		f.recoveries.list = append(f.recoveries.list, c)
+	}
+	return f.storeRecoveries(nil)
+}
+
+// mark notes in a batch that it has the change of the client's request, which returns an inode or 0.
+func (c *Client) mark(b *batch, ino uint64) {
+	if c.request == 0 || c.f.opts.Epoch == 0 {
+		return
+	}
+	n := c.session.marks.Add(1)
+	k := key2(keyRecovery, c.id, n%MaxJournal)
+	var room [3 * binary.MaxVarintLen64]byte
+	b.set(k.two(), appendVarints(room[:0], n, c.request, ino))
+}
+
+// loadMarks returns the session's latest requests that the index has, and their inodes.
+func (c *Client) loadMarks() (map[uint64]uint64, error) {
+	applied, last := map[uint64]uint64{}, uint64(0)
+	from, to := key2(keyRecovery, c.id, 0), key2(keyRecovery, c.id, MaxJournal)
+	err := c.f.index.scan(from.two(), to.two(), func(_, value []byte) (bool, error) {
+		v := &varints{rest: value}
+		n, request, ino := v.number(), v.number(), v.number()
+		if v.bad {
+			return false, fmt.Errorf("applied request of a mount: %w", atoll.ErrCorrupt)
+		}
+		applied[request], last = ino, max(last, n)
+		return true, nil
+	})
+	c.session.marks.Store(last)
+	return applied, err
+}
+
+func dropMarks(b *batch, session uint64) {
+	from, to := key2(keyRecovery, session, 0), key2(keyRecovery, session, MaxJournal)
+	b.drop(from.two(), to.two())
+}
