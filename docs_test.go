@@ -27,6 +27,7 @@ var formats = []struct{ title, file string }{
 	{"Pebble's files in a volume", "internal/medium/pebblefs/format.go"},
 	{"File systems: the index", "internal/medium/fs/format.go"},
 	{"File systems: sessions of mounts", "internal/medium/fs/sessionstore.go"},
+	{"File systems: recovery of mounts", "internal/medium/fs/recoverystore.go"},
 	{"Mounts: between relay and primary", "internal/gateway/fuse/control.go"},
 	{"Databases: the index", "internal/medium/db/format.go"},
 	{"Databases: Atoll's own payload of DUMP", "internal/gateway/resp/dump.go"},

@@ -200,9 +200,10 @@ func TestClientMount(t *testing.T) {
 
 	s.atoll("mount", "--client", "--remount", "--flags", "noexec", "photos", dir)
 	s.atoll("backup", "photos@one")
-	s.atoll("restore", "photos@one", "--yes")
 	s.kill()
 	s.start()
+	eventually(t, "served again", func() bool { return write("lost") == nil })
+	s.atoll("restore", "photos@one")
 	eventually(t, "mounted again", func() bool { return write("two") == nil })
 	if flags, _ := fuse.Flags(dir); flags&syscall.MS_NOEXEC == 0 {
 		t.Error("its options are lost")

@@ -21,7 +21,7 @@ func killHolder(t *testing.T, dir string) {
 			}
 		}
 	}
-	eventually(t, "the holder has exited", func() bool { return len(processesWith(dir)) == 0 })
+	eventually(t, "the holder has exited", func() bool { return len(processesWith("hold-mount\x00"+dir)) == 0 })
 }
 
 // needResend skips a test on kernels before Linux 6.9, where a crash ends a mount.

@@ -396,7 +396,7 @@ func (r *relay) keepForRecovery() bool {
 		return false
 	}
 	m.dev.stop()
-	t := m.journal.ticket()
+	t := m.journal.replayable()
 	if t == nil || disconnected(r.dev) {
 		m.dev.stopping.Store(false) // so that it is noticed when the mount has ended
 		m.dev.start(r.ask, farReaders)

@@ -204,7 +204,7 @@ func TakeHeld(socket, dir string) (*Paused, error) {
 		closeAll(fds[3:])
 	}
 	if err == nil && (s.Ticket == nil || s.Ticket.Checkpoint != nil) {
-		if s.Ticket, s.Until = j.ticket(), time.Now().Add(fs.MaxPause); s.Ticket == nil {
+		if s.Ticket, s.Until = j.replayable(), time.Now().Add(fs.MaxPause); s.Ticket == nil {
 			err = errors.Join(ErrNotResumable, jerr)
 		}
 	}

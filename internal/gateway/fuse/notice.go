@@ -32,6 +32,8 @@ type notices struct {
 	resumed  bool          // the mount was paused
 	backlog  []fs.Change   // what it has missed; counts as one in asked
 	caughtUp chan struct{} // closed when the kernel has heard of that
+
+	telling context.Context // ends when the mount is suspended or has ended: nobody waits for notices then
 }
 
 // notice is a change, or a mark behind some: done is closed when its turn has come.
@@ -76,13 +78,13 @@ func (r *raw) hint(ch fs.Change) {
 	}
 }
 
-// recall waits until the kernel has heard of all changes so far.
+// recall waits until the kernel has heard of all changes so far, or the mount pauses.
 func (r *raw) recall() {
 	n := r.notices
 	if given := n.given.Load(); given == n.asked.Load() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.life, recallMost)
+	ctx, cancel := context.WithTimeout(n.telling, recallMost)
 	defer cancel()
 	mark := notice{done: make(chan struct{})}
 	select {
@@ -92,7 +94,7 @@ func (r *raw) recall() {
 	select {
 	case <-mark.done:
 	case <-ctx.Done():
-		if r.life.Err() == nil {
+		if n.telling.Err() == nil {
 			n.log.Warn("cache invalidation not accepted by the kernel yet; the mount shows the change later", "dur", recallMost)
 		}
 	}

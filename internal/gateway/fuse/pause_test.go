@@ -52,14 +52,19 @@ func (p *primary) restart() {
 	p.open()
 }
 
-func (p *primary) dial(o Options) net.Conn {
+func connPair(t testing.TB) (near, far net.Conn) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	no(p.t, err)
+	no(t, err)
 	defer l.Close()
-	near, err := net.Dial("tcp", l.Addr().String())
-	no(p.t, err)
-	far, err := l.Accept()
-	no(p.t, err)
+	near, err = net.Dial("tcp", l.Addr().String())
+	no(t, err)
+	far, err = l.Accept()
+	no(t, err)
+	return near, far
+}
+
+func (p *primary) dial(o Options) net.Conn {
+	near, far := connPair(p.t)
 	f := p.f
 	p.served.Go(func() { _ = Serve(context.Background(), f, far, o) }) // the other end sees an error
 	return near

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"net"
 	"slices"
 	"unsafe"
@@ -38,33 +39,70 @@ type replayer interface {
 	finish(holds map[uint64]uint64) (locked []uint64, err error)
 }
 
-// replay gives a primary what it may have lost. It can be repeated after an error.
-func (j *journal) replay(to replayer, f *fence) (locked []uint64, err error) {
+// plan returns the entries to replay, and false if they would not give the state that they have given.
+// No request is recorded meanwhile.
+func (j *journal) plan() (list []*entry, exact bool) {
 	// What was answered before a sync began is durable. Repeating it would undo later changes for a
 	// moment, and for good if the replay broke off.
 	var namesSynced, allSynced uint64
-	synced := map[uint64]uint64{}
+	synced, changed := map[uint64]uint64{}, map[uint64]uint64{} // when nodes last were
 	for at, e := range j.all() {
-		if p := e.request(); kindOf(opcode(p), p) == kindSyncing && e.state.Load() == entryAnswered && replyError(e.answer[:]) == 0 {
-			if nodeID(p) >= hallID {
-				continue
-			}
-			if namesSynced, synced[nodeID(p)] = at, at; opcode(p) == opFsyncDir && nodeID(p) == gofuse.FUSE_ROOT_ID {
+		p, answered := e.request(), e.state.Load() == entryAnswered
+		switch kind, node := kindOf(opcode(p), p), changedNode(p); {
+		case kind == kindChanging && !answered:
+			changed[node] = math.MaxUint64
+		case kind == kindChanging:
+			changed[node] = max(changed[node], e.answeredAt)
+		case kind == kindSyncing && answered && replyError(e.answer[:]) == 0 && node < hallID:
+			if namesSynced, synced[node] = at, at; node == gofuse.FUSE_ROOT_ID {
 				allSynced = at
 			}
 		}
 	}
-	for _, e := range j.all() {
+	for at, e := range j.all() {
 		p := e.request()
-		switch kind := kindOf(opcode(p), p); {
+		switch kind, node := kindOf(opcode(p), p), changedNode(p); {
 		case kind == kindSyncing:
+			continue
 		case e.state.Load() == entryAsked:
+		case replyError(e.answer[:]) != 0, node >= hallID,
+			kind == kindNaming && e.answeredAt <= namesSynced,
+			kind == kindChanging && e.answeredAt <= max(allSynced, synced[node]):
+			continue
+		}
+		if opcode(p) == opCopyRange && changed[nodeID(p)] > at { // the source may be newer than what was copied
+			return nil, false
+		}
+		list = append(list, e)
+	}
+	return list, true
+}
+
+// replayable is ticket that also looks at the entries. No request is recorded meanwhile.
+func (j *journal) replayable() *ticket {
+	t := j.ticket()
+	if t == nil {
+		return nil
+	}
+	list, exact := j.plan()
+	changes := slices.ContainsFunc(list, func(e *entry) bool { return kindOf(opcode(e.request()), e.request()) != kindLocking })
+	if !exact || changes && t.Checkpoint.Token == 0 {
+		return nil
+	}
+	return t
+}
+
+// replay gives a primary what it may have lost. It can be repeated after an error.
+func (j *journal) replay(to replayer, f *fence) (locked []uint64, err error) {
+	list, exact := j.plan()
+	if !exact || j.ticket() == nil {
+		return nil, fmt.Errorf("its journal is incomplete: %w", ErrNotResumable)
+	}
+	for _, e := range list {
+		if e.state.Load() == entryAsked {
 			err = j.complete(e, to, f)
-		case replyError(e.answer[:]) != 0, nodeID(p) >= hallID:
-		case kind == kindNaming && e.answeredAt <= namesSynced:
-		case kind == kindChanging && e.answeredAt <= max(allSynced, synced[nodeID(p)]):
-		default:
-			_, err = to.replay(p, e.answer[:e.answerLen])
+		} else {
+			_, err = to.replay(e.request(), e.answer[:e.answerLen])
 		}
 		if err != nil {
 			return nil, err
@@ -131,13 +169,20 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 		return nil, fmt.Errorf("request %d in a journal: %w", op, atoll.ErrInvalid)
 	}
 	applied, answered := r.c.Applied(requestID(p)&^resentBit), len(before) > 0
+	if answered && r.c.Intact() {
+		return before, nil
+	}
 	succeeded := applied || answered
 	var ino uint64
 	for node := range nodesOf(op, before) {
 		ino = node
 		s.changed[fs.Change{Ino: node}] = true
 	}
-	s.changed[fs.Change{Ino: r.node(nodeID(p)), Data: op == opWrite && !answered}] = true
+	node := r.node(changedNode(p))
+	s.changed[fs.Change{Ino: node, Data: op == opWrite && !answered}] = true
+	if op == opCopyRange && len(before) >= replyHeader+4 { // it may have stopped early
+		(*gofuse.CopyFileRangeIn)(unsafe.Pointer(&p[0])).Len = uint64(binary.NativeEndian.Uint32(before[replyHeader:]))
+	}
 	var doubt bool
 	err = r.c.Replay(ino, func() {
 		switch {
@@ -163,11 +208,16 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 		return replyTo(requestID(p), 0, nil), nil
 	case errno == unix.EIO, errno == unix.ETIMEDOUT, errno == unix.EINTR:
 		return nil, fmt.Errorf("replay FUSE request %d: %v: %w", op, errno, atoll.ErrUnavailable)
-	case errno == unix.ESTALE && kind == kindChanging: // the file was deleted later, which the index has
-	case errno != 0 && succeeded, op == opWrite && answered && !slices.Equal(answer, before):
+	case errno == unix.ESTALE && kind == kindChanging && s.deleted(node): // later, which the index has
+	case errno != 0 && succeeded, (op == opWrite || op == opCopyRange) && answered && !slices.Equal(answer, before):
 		return nil, fmt.Errorf("FUSE request %d cannot be repeated (%v): %w", op, errno, ErrNotResumable)
 	}
 	return answer, nil
+}
+
+func (s *recovery) deleted(ino uint64) bool {
+	_, err := s.raw.c.Attr(ino)
+	return err == fs.ErrStale
 }
 
 // pinAppend makes an append a write at the offset that the kernel has named. An answered one was made

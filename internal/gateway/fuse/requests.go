@@ -42,7 +42,7 @@ const (
 	kindChanging                        // it changes one inode, and is replayed unless that was synced later
 	kindSyncing                         // it makes earlier ones durable
 	kindLocking                         // it changes locks
-	kindUnrepeatable                    // its outcome depends on a state that a crash may not leave
+	kindUnrepeatable                    // it may forbid the changes that came before
 )
 
 func kindOf(op uint32, p []byte) requestKind {
@@ -53,14 +53,12 @@ func kindOf(op uint32, p []byte) requestKind {
 		return kindForgetting
 	case opSymlink, opMknod, opMkdir, opUnlink, opRmdir, opRename, opRename2, opLink, opCreate, opTmpfile:
 		return kindNaming
-	case opWrite, opSetAttr, opFallocate, opSetXattr, opRemoveXattr:
+	case opWrite, opSetAttr, opFallocate, opSetXattr, opRemoveXattr, opCopyRange:
 		return kindChanging
 	case opFsync, opFsyncDir:
 		return kindSyncing
 	case opSetLock, opWaitLock, opFlush, opRelease:
 		return kindLocking
-	case opCopyRange:
-		return kindUnrepeatable
 	case opIoctl:
 		if setsFlags(binary.NativeEndian.Uint32(p[unsafe.Offsetof(gofuse.IoctlIn{}.Cmd):])) {
 			return kindUnrepeatable
@@ -70,6 +68,14 @@ func kindOf(op uint32, p []byte) requestKind {
 }
 
 func nodeID(p []byte) uint64 { return binary.NativeEndian.Uint64(p[16:]) }
+
+// changedNode returns the node that a request changes: for most, the one that it is sent to.
+func changedNode(p []byte) uint64 {
+	if opcode(p) == opCopyRange {
+		return binary.NativeEndian.Uint64(p[unsafe.Offsetof(gofuse.CopyFileRangeIn{}.NodeIdOut):])
+	}
+	return nodeID(p)
+}
 
 // returnsNode reports whether a successful answer to a request begins with an entry.
 func returnsNode(op uint32) bool {

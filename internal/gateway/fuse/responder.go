@@ -60,13 +60,14 @@ type responder struct {
 	log     *slog.Logger
 	init    []byte // the kernel's INIT
 
-	cancel    context.CancelFunc // of raw.life
-	stopWaits context.CancelFunc // of raw.waits
-	stopTell  func()             // returns when no notice is on its way any more
-	wg        sync.WaitGroup
-	parked    bool
-	abandoned bool      // the mount may come back with its journal
-	recovery  *recovery // nil unless it is taking a journal
+	cancel      context.CancelFunc // of raw.life
+	stopWaits   context.CancelFunc // of raw.waits
+	stopRecalls context.CancelFunc // of notices.telling
+	stopTell    func()             // returns when no notice is on its way any more
+	wg          sync.WaitGroup
+	parked      bool
+	abandoned   bool      // the mount may come back with its journal
+	recovery    *recovery // nil unless it is taking a journal
 
 	checkpointing sync.Mutex
 
@@ -81,6 +82,7 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	r := &raw{RawFileSystem: gofuse.NewDefaultRawFileSystem(), server: &notifier{send: l.notify}, f: f, root: o.Root, notices: newNotices(o.Log)}
 	r.life, s.cancel = context.WithCancel(context.Background())
 	r.waits, s.stopWaits = context.WithCancel(r.life)
+	r.notices.telling, s.stopRecalls = context.WithCancel(r.life)
 	r.files.Store(firstFileNumber())
 	r.renew(r.life, o.Timeout)
 	if o.Versions != nil {
@@ -233,6 +235,7 @@ func (s *responder) answer(p, head, data []byte) {
 func (s *responder) suspend() {
 	s.stopWaits()
 	s.raw.c.Suspend()
+	s.stopRecalls() // only now: the kernel must not hear of an unlock before the changes
 	s.stopTell()
 }
 

@@ -86,7 +86,7 @@ func awaitCrash(ctx context.Context, minor int) bool {
 		switch {
 		case n > 0:
 			j, err := openJournal(holderJournal)
-			return err == nil && j.ticket() != nil
+			return err == nil && j.replayable() != nil
 		case ctx.Err() != nil, err != nil && err != unix.EINTR:
 			return false
 		case !dying(server):

@@ -387,6 +387,10 @@ func (c *Client) replaying() *replay {
 // Diverged reports whether the session's kernel may be wrong about where a file ends.
 func (c *Client) Diverged() bool { return c.session.diverged.Load() }
 
+// Intact reports whether the file system has lost nothing of a crashed session: only its mount's
+// server or its connection has failed.
+func (c *Client) Intact() bool { return !c.session.holdsAll.Load() }
+
 // Applied reports whether the index has the change of a request (see For), during a recovery.
 func (c *Client) Applied(request uint64) bool {
 	_, ok := c.replaying().applied[request]
@@ -480,7 +484,7 @@ func (c *Client) adopt(p *replay, o ClientOptions, recall func()) error {
 	if (c.HasLease() || len(locks) > 0) && !c.hasToken(p) {
 		return errRevoked
 	}
-	if !s.holdsAll.Load() { // only its connection was lost
+	if c.Intact() { // the table has them
 		locks = nil
 	} else if len(locks) > 0 && f.clients.lessee.Load() != nil { // whose kernel may have granted them
 		return errRevoked

@@ -1,0 +1,167 @@
+package fs
+
+import (
+	"context"
+	"errors"
+	"reflect"
+	"testing"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+func journalOptions() ClientOptions {
+	o := mountOptions(new([]Lock))
+	o.Session.Journal = true
+	return o
+}
+
+func checkpoint(t *testing.T, c *Client) Checkpoint {
+	t.Helper()
+	at, err := c.Checkpoint(t.Context(), true, func() bool { return true })
+	no(t, err)
+	return at
+}
+
+func (r *reopened) crash(o Options) {
+	r.Abort()
+	r.open(o)
+}
+
+// No inode gets the number of one that a crash has lost.
+func TestLostNumbersAreNotReused(t *testing.T) {
+	r := newReopened(t)
+	checkpoint(t, r.Attach(journalOptions()))
+	known := r.next.Add(20_000) // as if so many batches were lost
+	r.crash(Options{Medium: 7, Epoch: 2})
+	r.crash(Options{Medium: 7, Epoch: 3})
+	if next := r.next.Load(); next < known+lostNumbers {
+		t.Errorf("the next number is %d, and a kernel knows %d", next, known)
+	}
+}
+
+// A token is void once another client has changed, synced or locked anything, and comes back with
+// the second checkpoint after that.
+func TestOthersRevokeToken(t *testing.T) {
+	r := newReopened(t)
+	other := r.Attach(ClientOptions{})
+	a, err := other.Make(Root, "a", Make{})
+	no(t, err)
+	c := r.Attach(journalOptions())
+	for what, do := range map[string]func() error{
+		"write": func() error { return other.Write(t.Context(), a.Ino, []byte("x"), 0, false) },
+		"make":  func() error { _, err := other.Make(Root, "b", Make{}); return err },
+		"chmod": func() error { _, err := other.SetAttr(t.Context(), a.Ino, Set{Fields: SetMode}); return err },
+		"fsync": func() error { return other.Fsync(t.Context(), a.Ino) },
+		"lock":  func() error { return other.Lock(t.Context(), a.Ino, wholeFile, nil) },
+	} {
+		before := checkpoint(t, c)
+		no(t, do())
+		v, err := r.index.get([]byte{keyRecovery})
+		stored, derr := decodeRecoveries(v)
+		no(t, errors.Join(err, derr))
+		first, second := checkpoint(t, c), checkpoint(t, c)
+		if before.Token == 0 || stored.list[0].token != 0 || first.Token != 0 || second.Token == 0 || second.Token == before.Token {
+			t.Errorf("around a %s the tokens are %d, %d, %d, %d", what, before.Token, stored.list[0].token, first.Token, second.Token)
+		}
+	}
+	c.Close()
+	leased := r.Attach(journalOptions())
+	if !leased.Lease(func() {}) || checkpoint(t, leased).Token != 0 {
+		t.Error("a kernel that keeps another's lock gets a token")
+	}
+}
+
+// A crashed session is recovered only from the state that its crash has left.
+func TestRecoveryOfAnotherState(t *testing.T) {
+	for what, next := range map[string]Options{
+		"a later epoch": {Medium: 7, Epoch: 3}, "a clone": {Medium: 8, Epoch: 2}, "a restore": {Medium: 7, Epoch: 2, Restored: true},
+	} {
+		r := newReopened(t)
+		at := checkpoint(t, r.Attach(journalOptions()))
+		r.crash(next)
+		if _, err := r.Recover(at, journalOptions()); err != ErrNoSession {
+			t.Errorf("recovered in %s: %v", what, err)
+		}
+	}
+	r := newReopened(t)
+	at := checkpoint(t, r.Attach(journalOptions()))
+	no(t, r.Freeze(t.Context(), func(context.Context) error {
+		if _, err := r.index.get([]byte{keyRecovery}); err != ErrNotExist {
+			t.Errorf("a version has the sessions: %v", err)
+		}
+		return nil
+	}))
+	if _, err := r.Recover(at, journalOptions()); !errors.Is(err, atoll.ErrBusy) {
+		t.Errorf("recovered while it is connected: %v", err)
+	}
+	r.crash(Options{Medium: 7, Epoch: 2})
+	_, err := r.Recover(at, journalOptions())
+	no(t, err)
+}
+
+// Unlinked files are kept until it is known whether the kernel holds them, or it has not come back.
+func TestRecoveryKeepsUnlinked(t *testing.T) {
+	r, o := newReopened(t), journalOptions()
+	c := r.Attach(o)
+	held, err := c.Temp(Root, Make{})
+	closed, cerr := c.Temp(Root, Make{})
+	no(t, errors.Join(err, cerr))
+	at := checkpoint(t, c)
+	r.crash(Options{Medium: 7, Epoch: 2})
+	c, err = r.Recover(at, o)
+	no(t, errors.Join(err, r.stored(closed.Ino)))
+	no(t, c.Recovered(t.Context(), map[uint64]uint64{held.Ino: 1}, o, func() {}))
+	if no(t, r.stored(held.Ino)); r.stored(closed.Ino) != ErrNotExist {
+		t.Error("a file that nobody holds is kept")
+	}
+	r.crash(Options{Medium: 7, Epoch: 3})
+	if r.expireSessions(time.Now().Add(2 * MaxPause)); r.stored(held.Ino) != ErrNotExist {
+		t.Error("a file is kept for a mount that has not come back")
+	}
+	no(t, r.Check(t.Context()))
+}
+
+// After the grace period others go on, and the session's locks are lost with its mount.
+func TestGracePeriodEnds(t *testing.T) {
+	r, o := newReopened(t), journalOptions()
+	c := r.Attach(o)
+	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
+	at := checkpoint(t, c)
+	r.crash(Options{Medium: 7, Epoch: 2})
+	r.recoveries.list[0].session.crashed.Add(-int64(recoveryGrace))
+	no(t, r.Attach(ClientOptions{}).Lock(t.Context(), Root, wholeFile, nil))
+	c, err := r.Recover(at, o)
+	if err == nil {
+		err = c.Recovered(t.Context(), nil, o, func() {})
+	}
+	if !errors.Is(err, ErrNoSession) {
+		t.Errorf("recovered with a lock that another has: %v", err)
+	}
+}
+
+func sampleRecoveries() storedRecoveries {
+	return storedRecoveries{7, 300, []storedRecovery{{1 << 63, 99, true, false, "user a", "hére"}, {id: 2, diverged: true}}}
+}
+
+func TestGoldenRecoveries(t *testing.T) {
+	want := sampleRecoveries()
+	golden(t, "v1.recoveries", want.encode())
+	if got, err := decodeRecoveries(want.encode()); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("read %+v, %v", got, err)
+	}
+}
+
+func FuzzRecoveries(f *testing.F) {
+	sample := sampleRecoveries()
+	f.Add(sample.encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		r, err := decodeRecoveries(b)
+		if err != nil {
+			return
+		}
+		if again, err := decodeRecoveries(r.encode()); err != nil || !reflect.DeepEqual(again, r) {
+			t.Errorf("%+v is read back as %+v, %v", r, again, err)
+		}
+	})
+}
