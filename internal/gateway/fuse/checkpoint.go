@@ -8,8 +8,12 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
-// checkpointEvery is the time between checkpoints, unless the journal fills sooner.
-const checkpointEvery = 2 * time.Second
+const (
+	// checkpointEvery is the time between checkpoints, unless the journal fills sooner.
+	checkpointEvery = 2 * time.Second
+	// busyBytes is from how much between two checkpoints the journal keeps its memory, which is slow to get.
+	busyBytes = 4 << 20
+)
 
 // checkpointer asks the primary for a checkpoint. It returns a nil ticket if the mount cannot be
 // recovered from there, and ErrUnsupported if it never can.
@@ -24,8 +28,8 @@ func (m *Mount) startCheckpoints(ask checkpointer) {
 	}
 	m.wg.Go(func() {
 		defer close(stopped)
-		for early, first := false, true; j.active(); first = false {
-			err := j.checkpoint(ask, early, stop)
+		for first := true; j.active(); first = false {
+			err := j.checkpoint(ask, stop)
 			if errors.Is(err, atoll.ErrUnsupported) {
 				j.header.off.Store(1)
 			}
@@ -41,9 +45,7 @@ func (m *Mount) startCheckpoints(ask checkpointer) {
 			case <-stop:
 				return
 			case <-due:
-				early = true
 			case <-time.After(checkpointEvery):
-				early = false
 			}
 		}
 	})
@@ -60,9 +62,9 @@ func (m *Mount) awaitCheckpoint() {
 	}
 }
 
-// checkpoint has the primary make all entries so far durable, and drops them. Unless it is early, and
-// more is likely to come at once, their memory is given back.
-func (j *journal) checkpoint(ask checkpointer, early bool, stop <-chan struct{}) error {
+// checkpoint has the primary make all entries so far durable, and drops them. A mount that is not busy
+// gives their memory back.
+func (j *journal) checkpoint(ask checkpointer, stop <-chan struct{}) error {
 	j.mu.Lock()
 	head, entries, serial := j.header.head.Load(), j.entries, j.serial
 	dirty := serial != j.covered || j.header.gap.Load() != 0
@@ -84,7 +86,7 @@ func (j *journal) checkpoint(ask checkpointer, early bool, stop <-chan struct{})
 	idle := j.tail == j.header.head.Load()
 	if idle && j.resident {
 		j.free(ringAt, ringAt+ringBytes)
-	} else if from, to := j.tail%ringBytes, head%ringBytes; !early && j.header.head.Load()-j.tail < ringBytes/2 {
+	} else if from, to := j.tail%ringBytes, head%ringBytes; j.header.head.Load()-j.tail < busyBytes {
 		j.free(ringAt+from/freeUnit*freeUnit, ringAt+to)
 	}
 	j.tail, j.entries, j.covered, j.resident = head, j.entries-entries, serial, !idle

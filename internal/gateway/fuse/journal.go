@@ -267,6 +267,16 @@ func (j *journal) reserve(requestLen int) *entry {
 	return e
 }
 
+// prefault has the system provide the ring's pages up to the next boundary, if an entry reaches one.
+// That is quicker than a fault for each.
+func (j *journal) prefault(e *entry) {
+	const step = 256 << 10
+	from := int(uintptr(unsafe.Pointer(e)) - uintptr(unsafe.Pointer(&j.mem[0])))
+	if to := from + int(e.size); from/step != to/step {
+		_ = unix.Madvise(j.mem[from/freeUnit*freeUnit:min((to/step+1)*step, journalBytes)], unix.MADV_POPULATE_WRITE) // a hint
+	}
+}
+
 // miss notes that a change is not in the journal. mu is held.
 func (j *journal) miss() {
 	j.serial++
@@ -306,6 +316,7 @@ func (j *journal) asked(p []byte) {
 	j.open[requestID(p)] = r
 	j.mu.Unlock()
 	if r.entry != nil {
+		j.prefault(r.entry)
 		copy(r.entry.request(), p)
 		r.entry.state.Store(entryAsked)
 	}

@@ -335,6 +335,9 @@ func (r *recorder) finish(map[uint64]uint64) ([]uint64, error) { return nil, nil
 
 // A journal is of no use from a change that it lacks until a checkpoint has covered that.
 func TestJournalGaps(t *testing.T) {
+	if testing.Short() {
+		t.Skip("fills the journal")
+	}
 	j, nowhere := newJournal(), newDevice(-1, 0)
 	defer j.close(false)
 	ask := func(bool) (*ticket, error) { return &ticket{Checkpoint: &fs.Checkpoint{Session: 1}}, nil }
@@ -356,7 +359,7 @@ func TestJournalGaps(t *testing.T) {
 		"too many requests": func() { repeat(fs.MaxJournal, 8) },
 		"too many bytes":    func() { repeat(ringBytes>>20, 1<<20) },
 	} {
-		no(t, j.checkpoint(ask, false, nil))
+		no(t, j.checkpoint(ask, nil))
 		if repeat(3, 1<<20); j.ticket() == nil {
 			t.Fatalf("no ticket before %s", what)
 		}

@@ -371,6 +371,9 @@ func (c *checker) readRoom() error {
 	all := slices.Concat(runs, lists[0], lists[1])
 	used := lists[3]
 	for _, h := range lists[2] { // in hand but for what was given out
+		if h.n == 0 { // see witnessKey
+			continue
+		}
 		at := h.at
 		for len(used) > 0 && used[0].at < h.end() {
 			all = append(all, run{at, used[0].at - at})

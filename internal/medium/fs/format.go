@@ -23,7 +23,8 @@ import (
 //	o inode          it has no name and was in use when this was written
 //	f page           free room of the volume: its length in pages; so are the next
 //	g page           freed room that is to be discarded first
-//	v page           room that the allocator has in hand
+//	v page           room that the allocator has in hand; none at page 0: nobody has opened the file
+//	                 system since m or j was written
 //	u page           of that, what it has given out
 //	t                there are totals
 //	t directory      what is below it, and what of that the one above knows

@@ -69,7 +69,8 @@ type FS struct {
 	index *index
 	table int64 // bytes of its memtables
 
-	opened time.Time
+	opened   time.Time
+	unopened bool // the index had the witness: see witnessKey
 
 	giveTable func() // gives their memory back
 
@@ -203,6 +204,10 @@ func (f *FS) load(ctx context.Context) error {
 	if err := f.loadTotals(); err != nil || f.opts.ReadOnly {
 		return err
 	}
+	if _, err = f.index.get(witnessKey()); err != nil && err != ErrNotExist {
+		return err
+	}
+	f.unopened = err == nil
 	if err := f.room.recover(); err != nil {
 		return err
 	}

@@ -79,7 +79,10 @@ func TestRecoveryOfAnotherState(t *testing.T) {
 	} {
 		r := newReopened(t)
 		at := checkpoint(t, r.Attach(journalOptions()))
-		r.crash(next)
+		if r.Abort(); next.Epoch == 3 {
+			r.openAsRelease()
+		}
+		r.open(next)
 		if _, err := r.Recover(at, journalOptions()); err != ErrNoSession {
 			t.Errorf("recovered in %s: %v", what, err)
 		}
@@ -95,7 +98,8 @@ func TestRecoveryOfAnotherState(t *testing.T) {
 	if _, err := r.Recover(at, journalOptions()); !errors.Is(err, atoll.ErrBusy) {
 		t.Errorf("recovered while it is connected: %v", err)
 	}
-	r.crash(Options{Medium: 7, Epoch: 2})
+	no(t, r.Check(t.Context()))
+	r.crash(Options{Medium: 7, Epoch: 4}) // two openings have failed
 	_, err := r.Recover(at, journalOptions())
 	no(t, err)
 }
@@ -137,6 +141,23 @@ func TestGracePeriodEnds(t *testing.T) {
 	}
 	if !errors.Is(err, ErrNoSession) {
 		t.Errorf("recovered with a lock that another has: %v", err)
+	}
+}
+
+// The kernel with the lease does not keep the locks of a lost mount beyond the grace period.
+func TestAbandonedLocksAreFreed(t *testing.T) {
+	var heard []Lock
+	r := newReopened(t)
+	r.Attach(mountOptions(&heard)).Lease(func() {})
+	c := r.Attach(journalOptions())
+	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
+	checkpoint(t, c)
+	c.Abandon()
+	r.expireSessions(time.Now().Add(2 * recoveryGrace))
+	r.locks.mu.Lock()
+	defer r.locks.mu.Unlock()
+	if len(heard) != 2 || heard[1].Kind != Unlock {
+		t.Errorf("it has heard of %+v", heard)
 	}
 }
 

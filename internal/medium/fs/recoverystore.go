@@ -20,7 +20,7 @@ const (
 )
 
 // Sessions that can be recovered: "atollrec", then unsigned varints. A list or a text begins with its
-// length. The record holds for the next epoch only, and no version has it.
+// length. The record holds for the next opening only, and no version has it.
 //
 //	version (1), medium, epoch in which it was written
 //	list of sessions:
@@ -88,8 +88,10 @@ func (f *FS) storeRecoveries(revoked *Client) error {
 	b := f.index.batch()
 	if len(r.list) == 0 || f.recoveries.hidden {
 		b.delete([]byte{keyRecovery})
+		b.delete(witnessKey())
 	} else {
 		b.set([]byte{keyRecovery}, r.encode())
+		b.set(witnessKey(), count(0))
 	}
 	if err := b.commit(); err != nil {
 		return err
@@ -113,7 +115,7 @@ func (f *FS) hideRecoveries(hide bool) error {
 	return f.storeRecoveries(nil)
 }
 
-// loadRecoveries attaches the sessions that the previous epoch has left, as crashed ones.
+// loadRecoveries attaches the sessions that the previous opening has left, as crashed ones.
 func (f *FS) loadRecoveries() error {
 	found := false
 	from, to := []byte{keyRecovery}, []byte{keyRecovery + 1}
@@ -133,7 +135,7 @@ func (f *FS) loadRecoveries() error {
 	r.list = slices.DeleteFunc(r.list, func(s storedRecovery) bool {
 		return s.lease && (s.token == 0 || f.clients.lessee.Load() != nil)
 	})
-	usable := len(r.list) > 0 && !f.opts.Restored && r.medium == f.opts.Medium && r.epoch+1 == f.opts.Epoch
+	usable := len(r.list) > 0 && f.follows(r.medium, r.epoch)
 	if usable {
 		if err := f.index.prepare(); err != nil {
 			return err
@@ -169,7 +171,7 @@ func (f *FS) loadRecoveries() error {
 
 // mark notes in a batch that it has the change of the client's request, which returns an inode or 0.
 func (c *Client) mark(b *batch, ino uint64) {
-	if c.request == 0 || c.f.opts.Epoch == 0 {
+	if _, marked := c.madeBefore(); marked || c.request == 0 || c.f.opts.Epoch == 0 {
 		return
 	}
 	n := c.session.marks.Add(1)

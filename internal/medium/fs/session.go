@@ -355,7 +355,11 @@ func (f *FS) expireSessions(now time.Time) {
 		age := now.Sub(s.parked).Abs()
 		return age > 2*MaxPause || s.wanted && min(age, now.Sub(f.opened)) > lockGrace || s.overflow.Load()
 	})
-	f.dropCrashed(func(c *Client) bool { return now.Sub(time.Unix(0, c.session.crashed.Load())).Abs() > MaxPause })
+	f.dropCrashed(func(c *Client) bool {
+		age := now.Sub(time.Unix(0, c.session.crashed.Load())).Abs()
+		// Programs on the mount with the lease do not tell when they wait for a lock.
+		return age > MaxPause || age > recoveryGrace && f.clients.lessee.Load() != nil && len(c.Locked()) > 0
+	})
 }
 
 // pauseClients lets all clients park before the file system closes.

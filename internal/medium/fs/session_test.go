@@ -41,6 +41,22 @@ func (r *reopened) reopen(o Options) {
 	r.open(o)
 }
 
+// openAsRelease does to the closed file system what a release does that knows no sessions.
+func (r *reopened) openAsRelease() {
+	f := &FS{vol: r.v.Volume, opts: Options{Memory: NewMemory(32 << 20)}}
+	defer f.opts.Memory.Close()
+	f.opts.defaults()
+	f.takeMemory()
+	defer f.giveMemory()
+	var err error
+	f.index, err = openIndex(r.t.Context(), f.vol, f.opts, f.table)
+	no(r.t, err)
+	f.claim = f.vol.NewClaim()
+	defer f.dropClaim()
+	f.room.init(f)
+	no(r.t, errors.Join(f.room.recover(), f.index.sync(), f.index.Close(r.t.Context())))
+}
+
 // stored returns ErrNotExist for an inode that the index does not keep.
 func (r *reopened) stored(ino uint64) error {
 	no(r.t, r.reapAll())
@@ -78,7 +94,7 @@ func TestSessionOutlivesClose(t *testing.T) {
 	no(t, c.Lock(t.Context(), a.Ino, wholeFile, nil))
 	id := park(t, c)
 	r.reopen(Options{Medium: 7, Epoch: 2})
-	r.reopen(Options{Medium: 7, Epoch: 3}) // an owner that nobody has used passes it on
+	r.reopen(Options{Medium: 7, Epoch: 5}) // an owner that nobody has used passes it on, also past some that fail
 
 	if err := r.Attach(ClientOptions{}).Lock(t.Context(), a.Ino, wholeFile, nil); err != ErrLocked {
 		t.Errorf("the lock of a parked session: %v", err)
@@ -109,7 +125,8 @@ func TestSessionOutlivesClose(t *testing.T) {
 func TestSessionOfAnotherState(t *testing.T) {
 	r, o := newReopened(t), mountOptions(new([]Lock))
 	for what, next := range map[string]func(){
-		"an owner in between": func() { r.reopen(Options{Medium: 7, Epoch: 3}) },
+		"an owner in between": func() { no(t, r.Close(t.Context())); r.openAsRelease(); r.open(Options{Medium: 7, Epoch: 3}) },
+		"a rebuilt head":      func() { r.reopen(Options{Medium: 7, Epoch: 1025}) },
 		"a clone":             func() { r.reopen(Options{Medium: 8, Epoch: 2}) },
 		"a restore":           func() { r.reopen(Options{Medium: 7, Epoch: 2, Restored: true}) },
 		"a crash":             func() { r.Abort(); r.open(Options{Medium: 7, Epoch: 2}) },

@@ -12,15 +12,30 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
-// Close stores the parked sessions as its last change to the index, for the next epoch only: after
-// any other opening, by a crashed server or by a release that ignores them, they describe a past state.
+// Close stores the parked sessions as its last change to the index, for the next opening only: after
+// any other, by a crashed server or by a release that ignores them, they describe a past state.
 
 const (
 	sessionsMagic   = "atollmnt"
 	sessionsVersion = 1
 	// maxSessionsBytes bounds the sessions in the record. A held inode takes about two bytes.
 	maxSessionsBytes = 16 << 20
+	// maxFailedOpens bounds the epochs between two openings. A head that was rebuilt skips more.
+	maxFailedOpens = 1000
 )
+
+// witnessKey is room of no pages that the allocator has in hand. Every release deletes that when it
+// opens the file system. So while it is there, the epochs since have not got that far.
+func witnessKey() []byte {
+	k := key1(keyHeld, 0)
+	return k.one()
+}
+
+// follows reports whether this is the first opening of the working state after that of an epoch.
+func (f *FS) follows(medium, epoch uint64) bool {
+	since := f.opts.Epoch - epoch
+	return !f.opts.Restored && medium == f.opts.Medium && (since == 1 || f.unopened && since > 1 && since <= maxFailedOpens)
+}
 
 // Parked sessions: "atollmnt", then unsigned varints. A list or a text begins with its length.
 //
@@ -258,13 +273,14 @@ func (f *FS) saveSessions() error {
 	}
 	b := f.index.batch()
 	b.set([]byte{keySessions}, r.encode())
+	b.set(witnessKey(), count(0))
 	if err := b.commit(); err != nil {
 		return err
 	}
 	return f.index.sync()
 }
 
-// loadSessions parks the sessions that the previous epoch has left, and returns the inodes that
+// loadSessions parks the sessions that the previous opening has left, and returns the inodes that
 // may still get a name. It removes the record, so that no version has it.
 func (f *FS) loadSessions() (temps []uint64, err error) {
 	v, err := f.index.get([]byte{keySessions})
@@ -282,8 +298,11 @@ func (f *FS) loadSessions() (temps []uint64, err error) {
 	if err != nil {
 		f.log.Warn("sessions of paused mounts not read; their open files will return errors", "err", err)
 	}
-	if err != nil || f.opts.Restored || r.medium != f.opts.Medium || r.epoch+1 != f.opts.Epoch {
+	if err != nil || !f.follows(r.medium, r.epoch) {
 		return nil, nil
+	}
+	if err := f.index.sync(); err != nil { // or a crash could bring the record back, after changes of data
+		return nil, err
 	}
 	for _, stored := range r.list {
 		f.restoreSession(stored)
