@@ -24,13 +24,18 @@ func killHolder(t *testing.T, dir string) {
 	eventually(t, "the holder has exited", func() bool { return len(processesWith("hold-mount\x00"+dir)) == 0 })
 }
 
-// needResend skips a test on kernels before Linux 6.9, where a crash ends a mount.
-func needResend(t *testing.T) {
-	t.Helper()
+// canRecover reports whether this is Linux 6.9 or later. Before, a crash ends a mount.
+func canRecover() bool {
 	text, _ := os.ReadFile("/proc/sys/kernel/osrelease")
 	parts := strings.FieldsFunc(string(text)+".0.0", func(r rune) bool { return r < '0' || r > '9' })
 	major, _ := strconv.Atoi(parts[0])
-	if minor, _ := strconv.Atoi(parts[1]); major < 6 || major == 6 && minor < 9 {
+	minor, _ := strconv.Atoi(parts[1])
+	return major > 6 || major == 6 && minor >= 9
+}
+
+func needResend(t *testing.T) {
+	t.Helper()
+	if !canRecover() {
 		t.Skip("needs Linux 6.9")
 	}
 }

@@ -238,6 +238,9 @@ func TestPostgresOutlivesRestarts(t *testing.T) {
 	}
 	restart := func() { s.stop(); s.start() }
 	crash := func() { s.kill(); s.start(); s.mountedAgain(dir) }
+	if !canRecover() {
+		crash = restart
+	}
 	moveTo := func(to *server) func() {
 		return func() { s.atoll("move", "pg", "--to", to.api(), "--force") }
 	}

@@ -24,13 +24,18 @@ type postgresDrill struct {
 }
 
 // CHAOS_DEVICES=1h also runs pgbench through kills, restarts and moves for that long. It must see no
-// error, and every transaction that it has counted must be there.
+// error, and every transaction that it has counted must be there. The kills need Linux 6.9.
 func TestMountedPostgres(t *testing.T) {
 	if os.Getenv("CHAOS_DEVICES") == "" {
 		t.Skip("CHAOS_DEVICES does not say for how long")
 	}
 	limit, err := time.ParseDuration(os.Getenv("CHAOS_DEVICES"))
 	must(t, err)
+	var major, minor int
+	release, _ := os.ReadFile("/proc/sys/kernel/osrelease")
+	if _, _ = fmt.Sscanf(string(release), "%d.%d", &major, &minor); major < 6 || major == 6 && minor < 9 {
+		t.Skip("needs Linux 6.9")
+	}
 	d := &postgresDrill{Cluster: newCluster(t, 4, 3), t: t}
 	d.at = d.Servers[3]
 	must(t, os.Mkdir(d.at.mountPoint(), 0o700))

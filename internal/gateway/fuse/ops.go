@@ -134,7 +134,7 @@ func (r *raw) SetAttr(_ <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrO
 	if in.Valid&gofuse.FATTR_ATIME_NOW != 0 && in.Valid&gofuse.FATTR_MTIME_NOW != 0 {
 		s.Fields |= fs.Touch
 	}
-	a, err := r.c.SetAttr(r.ctx(), r.node(in.NodeId), s)
+	a, err := r.once(&in.InHeader).SetAttr(r.ctx(), r.node(in.NodeId), s)
 	if err != nil {
 		return status(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"math"
 	"net"
 	"slices"
+	"strings"
 	"unsafe"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -147,6 +148,7 @@ type recovery struct {
 	*responder
 	client  fs.ClientOptions
 	changed map[fs.Change]bool // what the kernel is to ask for again
+	modes   map[uint64]uint32  // of the inodes that were replayed, as the crash has left them
 }
 
 // refusal makes the end of a session the end of its mount.
@@ -183,16 +185,23 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 	if op == opCopyRange && len(before) >= replyHeader+4 { // it may have stopped early
 		(*gofuse.CopyFileRangeIn)(unsafe.Pointer(&p[0])).Len = uint64(binary.NativeEndian.Uint32(before[replyHeader:]))
 	}
+	if op == opRename2 && binary.NativeEndian.Uint32(p[requestHeader+8:])&unix.RENAME_WHITEOUT != 0 { // that gets a new number
+		name, _, _ := strings.Cut(string(p[requestHeader+16:]), "\x00")
+		s.changed[fs.Change{Parent: node, Name: name}] = true
+	}
+	if _, known := s.modes[node]; !known && kind == kindChanging {
+		a, _ := r.c.Attr(node) // an error comes again below
+		s.modes[node] = a.Mode
+	}
 	var doubt bool
 	err = r.c.Replay(ino, func() {
 		switch {
-		case kind == kindNaming && applied && (answered || !returnsNode(op)):
+		case applied && op == opSetAttr:
+			answer = s.repeatSetAttr(p, node)
+		case applied && (answered || !returnsNode(op)):
 			answer = replyTo(requestID(p), 0, nil)
 		case op == opWrite && !s.pinAppend(p, answered):
 			doubt = true
-		case op == opSetXattr && succeeded:
-			clear(p[requestHeader+4:][:4]) // XATTR_CREATE and XATTR_REPLACE
-			fallthrough
 		default:
 			answer = s.run(p)
 		}
@@ -204,8 +213,6 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 		return nil, fmt.Errorf("an append may or may not have been made: %w", ErrNotResumable)
 	}
 	switch errno := replyError(answer); {
-	case errno == unix.ENODATA && op == opRemoveXattr && succeeded:
-		return replyTo(requestID(p), 0, nil), nil
 	case errno == unix.EIO, errno == unix.ETIMEDOUT, errno == unix.EINTR:
 		return nil, fmt.Errorf("replay FUSE request %d: %v: %w", op, errno, atoll.ErrUnavailable)
 	case errno == unix.ESTALE && kind == kindChanging && s.deleted(node): // later, which the index has
@@ -213,6 +220,17 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 		return nil, fmt.Errorf("FUSE request %d cannot be repeated (%v): %w", op, errno, ErrNotResumable)
 	}
 	return answer, nil
+}
+
+// repeatSetAttr replays a SETATTR that the index has. Size and times must be set again after the writes
+// before it. Mode and owner stay, as later ones may be there, but for set-ID bits that those writes took.
+func (s *recovery) repeatSetAttr(p []byte, ino uint64) []byte {
+	r, in := s.raw, (*gofuse.SetAttrIn)(unsafe.Pointer(&p[0]))
+	in.Valid &^= gofuse.FATTR_MODE | gofuse.FATTR_UID | gofuse.FATTR_GID | gofuse.FATTR_KILL_SUIDGID
+	if a, err := r.c.Attr(ino); err == nil && a.Mode != s.modes[ino] && s.modes[ino] != 0 {
+		in.Valid, in.Mode = in.Valid|gofuse.FATTR_MODE, s.modes[ino]
+	}
+	return s.run(p)
 }
 
 func (s *recovery) deleted(ino uint64) bool {

@@ -321,6 +321,34 @@ func openFile(t *testing.T, path string) int {
 	return fd
 }
 
+// A replay that breaks off has not put an old mode over a later one.
+func TestReplayLeavesModes(t *testing.T) {
+	c := newCrashing(t, true)
+	c.stopCheckpoints()
+	c.stopCheckpoints = func() {}
+	startScript(t, c.Dir()).says("touch a b; chmod 4755 a; chown 1 a; chmod 600 a; sync b", "")
+	c.disconnect()
+	c.p.crash()
+	o := Options{}
+	o.defaults("")
+	s, err := newResponder(c.p.f, o, link{}, c.paused.ticket)
+	no(t, err)
+	defer s.end()
+	_, err = s.negotiate(c.paused.ticket.Init)
+	no(t, err)
+	list, _ := c.paused.journal.plan()
+	for _, e := range list {
+		_, err := s.recovery.replay(e.request(), e.answer[:e.answerLen])
+		a, lerr := s.raw.c.Lookup(fs.Root, "a")
+		if no(t, errors.Join(err, lerr)); a.Mode&0o7777 != 0o600 || a.UID != 1 {
+			t.Fatalf("after request %d the file has mode %o and owner %d", opcode(e.request()), a.Mode, a.UID)
+		}
+	}
+	if len(list) < 3 {
+		t.Errorf("%d requests were replayed", len(list))
+	}
+}
+
 // recorder notes the kinds of the changes that are replayed.
 type recorder []uint32
 

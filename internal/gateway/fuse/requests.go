@@ -39,7 +39,7 @@ const (
 	kindFinding                         // its answer has nodes
 	kindForgetting                      // it gives nodes back
 	kindNaming                          // it changes names, and is replayed unless the index has it
-	kindChanging                        // it changes one inode, and is replayed unless that was synced later
+	kindChanging                        // it changes one inode, and is replayed unless that was synced later; see also repeatSetAttr
 	kindSyncing                         // it makes earlier ones durable
 	kindLocking                         // it changes locks
 	kindUnrepeatable                    // it may forbid the changes that came before

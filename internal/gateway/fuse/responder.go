@@ -105,7 +105,7 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 		s.cancel()
 		return nil, err
 	} else if t.Checkpoint != nil {
-		s.recovery = &recovery{s, client, map[fs.Change]bool{}}
+		s.recovery = &recovery{s, client, map[fs.Change]bool{}, map[uint64]uint32{}}
 	}
 	if !r.asks {
 		r.valid = validity

@@ -103,6 +103,7 @@ func (c *Client) SetAttr(ctx context.Context, ino uint64, s Set) (Attr, error) {
 	if s.Fields&SetMode != 0 {
 		b.note(f.chmodACL(b, in))
 	}
+	c.mark(b, 0)
 	in.put(b)
 	if err := b.commit(); err != nil {
 		return Attr{}, err

@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"cmp"
 	"context"
 	"math/rand/v2"
 	"slices"
@@ -366,7 +367,7 @@ func (c *Client) Fsync(ctx context.Context, ino uint64) error {
 		return err
 	}
 	defer c.changing.Add(-1)
-	return c.f.store(ctx, ino, c.f.fsync)
+	return cmp.Or(c.f.store(ctx, ino, c.f.fsync), c.reportLoss(ino))
 }
 
 // Barrier keeps a crash from leaving any later change of names or attributes without what a file

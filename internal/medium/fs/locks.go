@@ -90,16 +90,18 @@ func (c *Client) Lock(ctx context.Context, ino uint64, l Lock, wait <-chan struc
 
 func (c *Client) attemptLock(ino uint64, l Lock) (changed <-chan struct{}, err error) {
 	if l.Kind != Unlock {
-		if err := c.announce(); err != nil {
+		if err := c.awaitCrashed(); err != nil {
 			return nil, err
 		}
-		defer c.changing.Add(-1)
 	}
 	if err := c.f.enter(); err != nil {
 		return nil, err
 	}
 	defer c.f.exit()
-	return c.tryLock(ino, l)
+	if changed, err = c.tryLock(ino, l); err != nil || l.Kind == Unlock {
+		return changed, err
+	}
+	return nil, c.disturbOthers(false) // only now, so that who waits for a lock costs its holder nothing
 }
 
 func (c *Client) tryLock(ino uint64, l Lock) (changed <-chan struct{}, err error) {
@@ -223,10 +225,9 @@ func (t *lockTable) put(ino uint64, h heldLock) {
 // LockedBy returns a lock that is in the way of another one; Unlock if there is none.
 // It waits while the client with the lease is suspended, and returns ErrInterrupted if ctx ends.
 func (c *Client) LockedBy(ctx context.Context, ino uint64, l Lock) (Lock, error) {
-	if err := c.announce(); err != nil { // a crashed session's locks are not in the table
+	if err := c.awaitCrashed(); err != nil {
 		return Lock{}, err
 	}
-	defer c.changing.Add(-1)
 	t := &c.f.locks
 	t.mu.Lock()
 	for c.leaseSuspended() {

@@ -21,6 +21,8 @@ import (
 const (
 	// recoveryGrace is how long a crashed session with a token keeps others from changes and locks.
 	recoveryGrace = 3 * time.Second
+	// replayGrace is how long each step of its recovery may.
+	replayGrace = 10 * time.Second
 	// maxCheckpointLocks bounds the locks of a session that can be recovered.
 	maxCheckpointLocks = 4096
 )
@@ -47,7 +49,8 @@ type recoverable struct {
 	holdsAll   atomic.Bool   // the primary has crashed: its holds and locks are not known
 	crashed    atomic.Int64  // when it crashed or last replayed something (Unix nanoseconds); else 0
 	replay     atomic.Pointer[replay]
-	disconnect func() // guarded by recoveries.mu; nil while nobody serves it
+	disconnect func()   // guarded by recoveries.mu; nil while nobody serves it
+	doubtful   sync.Map // inodes whose next fsync fails; 0 stands for Sync
 }
 
 // replay is a recovery under way.
@@ -75,7 +78,7 @@ type Checkpoint struct {
 func (f *FS) ReadOnly() bool { return f.opts.ReadOnly }
 
 // For returns the client for one request of its kernel, whose number must be unique. If that changes
-// names or extended attributes, Applied tells after a crash whether it has.
+// names or attributes, Applied tells after a crash whether it has.
 func (c *Client) For(request uint64) *Client {
 	if c.session == nil || !c.session.journal {
 		return c
@@ -130,7 +133,7 @@ func (c *Client) disturbOthers(patient bool) error {
 }
 
 // awaitCrashed revokes the tokens of the crashed sessions that do not come back in time, for a client
-// that wants the lease: its kernel would grant locks without knowing theirs.
+// that wants a lock or the lease: their locks are not known until then.
 func (c *Client) awaitCrashed() error {
 	for _, o := range c.f.clients.all() {
 		if o.session == nil {
@@ -148,8 +151,11 @@ func (c *Client) awaitCrashed() error {
 // awaitRecovery returns when the session is not in its grace period.
 func (c *Client) awaitRecovery() {
 	for s := c.session; ; <-time.After(10 * time.Millisecond) {
-		crashed := s.crashed.Load()
-		if crashed == 0 || s.token.Load() == 0 || time.Since(time.Unix(0, crashed)).Abs() > recoveryGrace || c.f.open.Err() != nil {
+		crashed, grace := s.crashed.Load(), recoveryGrace
+		if s.replay.Load() != nil {
+			grace = replayGrace
+		}
+		if crashed == 0 || s.token.Load() == 0 || time.Since(time.Unix(0, crashed)).Abs() > grace || c.f.open.Err() != nil {
 			return
 		}
 	}
@@ -194,7 +200,21 @@ func (c *Client) Sync(ctx context.Context) error {
 		return err
 	}
 	defer c.changing.Add(-1)
-	return c.f.Sync(ctx)
+	if err := c.f.Sync(ctx); err != nil {
+		return err
+	}
+	return c.reportLoss(0)
+}
+
+// reportLoss returns an error, once, for an inode of which the session may have read what a crash has lost.
+func (c *Client) reportLoss(ino uint64) error {
+	if c.session == nil {
+		return nil
+	}
+	if _, lost := c.session.doubtful.LoadAndDelete(ino); lost {
+		return fmt.Errorf("a crash may have lost what others had written and not synced: %w", atoll.ErrIO)
+	}
+	return nil
 }
 
 // Checkpoint makes the session one that can be recovered, from a state that has all changes which
@@ -204,10 +224,10 @@ func (c *Client) Checkpoint(ctx context.Context, dirty bool, informed func() boo
 	f, s := c.f, c.session
 	locks := c.heldLocks(&f.locks)
 	switch {
-	case !s.journal || len(locks) > maxCheckpointLocks || !f.opts.ReadOnly && f.opts.Epoch == 0:
+	case !s.journal || !f.opts.ReadOnly && f.opts.Epoch == 0:
 		return Checkpoint{}, nil
 	case f.opts.ReadOnly:
-		return Checkpoint{Session: f.versionID(), Locks: locks}, nil
+		return Checkpoint{Session: f.versionID() * bit(len(locks) == 0)}, nil
 	}
 	quiet := !s.disturbed.Swap(false)
 	if slices.ContainsFunc(f.clients.all(), func(o *Client) bool { return o != c && o.changing.Load() > 0 }) {
@@ -221,6 +241,9 @@ func (c *Client) Checkpoint(ctx context.Context, dirty bool, informed func() boo
 		}
 	}
 	token, err := c.register(renew)
+	if len(locks) > maxCheckpointLocks { // only now: the mount drops its entries in any case
+		return Checkpoint{}, err
+	}
 	return Checkpoint{Session: c.id, Token: token, Locks: locks}, err
 }
 
@@ -265,14 +288,15 @@ func (c *Client) unregister() {
 	if f.closed.Load() {
 		return
 	}
-	if i := slices.Index(r.list, c); i >= 0 {
+	i := slices.Index(r.list, c)
+	if i >= 0 {
 		r.list = slices.Delete(r.list, i, i+1)
 		if f.storeRecoveries(nil) != nil { // the file system has failed then
 			return
 		}
 		s.token.Store(0)
 	}
-	if s.marks.Swap(0) > 0 {
+	if s.marks.Swap(0) > 0 || i >= 0 {
 		b := f.index.batch()
 		dropMarks(b, c.id)
 		_ = b.commit() // as above
@@ -297,7 +321,7 @@ func (c *Client) Abandon() {
 	c.f.dropCrashed(func(o *Client) bool { return o == c && s.token.Load() == 0 && c.needsToken() })
 }
 
-// dropCrashed ends the crashed sessions that are due, unless they are being recovered. That fails then.
+// dropCrashed ends the crashed sessions that are due, or the connections over which they are being recovered.
 func (f *FS) dropCrashed(due func(*Client) bool) {
 	r := &f.recoveries
 	for _, c := range f.clients.all() {
@@ -306,6 +330,9 @@ func (f *FS) dropCrashed(due func(*Client) bool) {
 		}
 		r.mu.Lock()
 		drop := c.session.replay.Load() == nil && c.session.crashed.Swap(0) != 0
+		if disconnect := c.session.disconnect; c.replaying() != nil && disconnect != nil {
+			go disconnect()
+		}
 		r.mu.Unlock()
 		if drop {
 			c.Close()
@@ -457,6 +484,12 @@ func (c *Client) Recovered(ctx context.Context, holds map[uint64]uint64, o Clien
 	defer f.exit()
 	if err := c.adopt(p, o, recall); err != nil {
 		return err
+	}
+	if !c.Intact() && !c.hasToken(p) {
+		s.doubtful.Store(uint64(0), true)
+		for ino := range holds {
+			s.doubtful.Store(ino, true)
+		}
 	}
 	before := c.sortedHolds()
 	for ino, n := range holds {

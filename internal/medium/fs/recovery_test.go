@@ -144,7 +144,7 @@ func TestGracePeriodEnds(t *testing.T) {
 	}
 }
 
-// The kernel with the lease does not keep the locks of a lost mount beyond the grace period.
+// The kernel with the lease does not keep the locks of a lost mount for long.
 func TestAbandonedLocksAreFreed(t *testing.T) {
 	var heard []Lock
 	r := newReopened(t)
@@ -153,12 +153,58 @@ func TestAbandonedLocksAreFreed(t *testing.T) {
 	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
 	checkpoint(t, c)
 	c.Abandon()
-	r.expireSessions(time.Now().Add(2 * recoveryGrace))
+	r.expireSessions(time.Now().Add(2*lockGrace - time.Second))
 	r.locks.mu.Lock()
 	defer r.locks.mu.Unlock()
 	if len(heard) != 2 || heard[1].Kind != Unlock {
 		t.Errorf("it has heard of %+v", heard)
 	}
+}
+
+// Who only waits for a lock leaves its holder's token alone.
+func TestWaiterRevokesNothing(t *testing.T) {
+	r := newReopened(t)
+	c, waiter := r.Attach(journalOptions()), r.Attach(ClientOptions{})
+	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
+	before := checkpoint(t, c).Token
+	_, err := waiter.LockedBy(t.Context(), Root, wholeFile)
+	if no(t, err); waiter.Lock(t.Context(), Root, wholeFile, nil) != ErrLocked || before == 0 || checkpoint(t, c).Token != before {
+		t.Error("the waiter has the lock, or the holder no token")
+	}
+}
+
+// A checkpoint makes changes durable even if it cannot describe the locks.
+func TestCheckpointWithManyLocks(t *testing.T) {
+	r := newReopened(t)
+	c := r.Attach(journalOptions())
+	a, err := c.Make(Root, "a", Make{})
+	no(t, errors.Join(err, c.Write(t.Context(), a.Ino, make([]byte, 9000), 0, false)))
+	for ino := range uint64(maxCheckpointLocks + 1) {
+		no(t, c.Lock(t.Context(), ino, wholeFile, nil))
+	}
+	if at := checkpoint(t, c); at.Session != 0 {
+		t.Errorf("a checkpoint with %d locks", len(at.Locks))
+	}
+	r.crash(Options{Medium: 7, Epoch: 2})
+	if got, err := r.Attach(ClientOptions{}).Attr(a.Ino); err != nil || got.Size != 9000 {
+		t.Errorf("the file is %+v, %v", got, err)
+	}
+}
+
+// A reader that may have seen what a crash has lost hears so at its next fsync.
+func TestRecoveredReaderHearsOfLoss(t *testing.T) {
+	r, o := newReopened(t), journalOptions()
+	at := checkpoint(t, r.Attach(o))
+	a, err := r.Attach(ClientOptions{}).Make(Root, "a", Make{})
+	no(t, errors.Join(err, r.Sync(t.Context())))
+	r.crash(Options{Medium: 7, Epoch: 2})
+	c, err := r.Recover(at, o)
+	no(t, err)
+	no(t, c.Recovered(t.Context(), map[uint64]uint64{a.Ino: 1}, o, func() {}))
+	if !errors.Is(c.Fsync(t.Context(), a.Ino), atoll.ErrIO) || !errors.Is(c.Sync(t.Context()), atoll.ErrIO) {
+		t.Error("the first sync succeeds")
+	}
+	no(t, errors.Join(c.Fsync(t.Context(), a.Ino), c.Sync(t.Context())))
 }
 
 func sampleRecoveries() storedRecoveries {

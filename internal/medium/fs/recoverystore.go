@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -149,6 +150,13 @@ func (f *FS) loadRecoveries() error {
 	f.first += lostNumbers
 	f.next.Store(f.first)
 	b.set([]byte{keyNext}, count(int64(f.first)))
+	slices.SortFunc(r.list, func(a, b storedRecovery) int { return cmp.Compare(a.id, b.id) })
+	for _, kept := range r.list { // the marks of all others go
+		first, end := key2(keyRecovery, kept.id, 0), key2(keyRecovery, kept.id, MaxJournal)
+		b.drop(from, first.two())
+		from = end.two()
+	}
+	b.drop(from, to)
 	if err := b.commit(); err != nil {
 		return err
 	}

@@ -358,7 +358,7 @@ func (f *FS) expireSessions(now time.Time) {
 	f.dropCrashed(func(c *Client) bool {
 		age := now.Sub(time.Unix(0, c.session.crashed.Load())).Abs()
 		// Programs on the mount with the lease do not tell when they wait for a lock.
-		return age > MaxPause || age > recoveryGrace && f.clients.lessee.Load() != nil && len(c.Locked()) > 0
+		return age > MaxPause || age > lockGrace && f.clients.lessee.Load() != nil && len(c.Locked()) > 0
 	})
 }
 
