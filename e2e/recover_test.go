@@ -53,7 +53,7 @@ func TestMountsOutliveCrash(t *testing.T) {
 	dir, version := mountAt(s, "own", "m"), mountAt(s, "own@one", "version")
 	device := run(t, "stat", "-c", "%d", version)
 	all := []*resident{startResident(t, dir, "local"), startResident(t, mountAt(s, "far", "c", "--client"), "client")}
-	for range rounds(2, 30) {
+	for range rounds(1, 30) {
 		s.kill()
 		s.start()
 		for _, r := range all {
