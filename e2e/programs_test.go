@@ -57,6 +57,7 @@ func TestProgramsOnMount(t *testing.T) {
 		kill = append(kill, halfDone(t, filepath.Join(dir, mode+".db"), mode))
 	}
 	in("sync *.db *.db-journal *.db-wal")
+	killHolder(t, dir)
 	s.kill()
 	for _, kill := range kill {
 		kill()
@@ -198,9 +199,11 @@ func TestClientMount(t *testing.T) {
 	}
 
 	s.atoll("mount", "--client", "--remount", "--flags", "noexec", "photos", dir)
+	s.atoll("backup", "photos@one")
 	s.kill()
-	eventually(t, "an error", func() bool { return write("lost") != nil })
 	s.start()
+	eventually(t, "served again", func() bool { return write("lost") == nil })
+	s.atoll("restore", "photos@one")
 	eventually(t, "mounted again", func() bool { return write("two") == nil })
 	if flags, _ := fuse.Flags(dir); flags&syscall.MS_NOEXEC == 0 {
 		t.Error("its options are lost")
@@ -252,6 +255,7 @@ func TestPostgresOnMount(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	killHolder(t, dir)
 	s.kill() // the files are gone under a running server
 	leader, _, _ := strings.Cut(string(pid), "\n")
 	run(t, "sh", "-c", "kill -9 "+leader+"; while kill -0 "+leader+" 2>/dev/null; do sleep 0.1; done")

@@ -23,7 +23,8 @@ import (
 //	o inode          it has no name and was in use when this was written
 //	f page           free room of the volume: its length in pages; so are the next
 //	g page           freed room that is to be discarded first
-//	v page           room that the allocator has in hand
+//	v page           room that the allocator has in hand; none at page 0: nobody has opened the file
+//	                 system since m or j was written
 //	u page           of that, what it has given out
 //	t                there are totals
 //	t directory      what is below it, and what of that the one above knows
@@ -35,6 +36,8 @@ import (
 //	k                how long what is removed is kept, in nanoseconds
 //	l inode dir      how many names a file has there that has or had several
 //	m                parked sessions of mounts, from a close to the next open
+//	j                sessions of mounts that can be recovered after a crash
+//	j session slot   a request that was applied, in varints: serial number, request, inode
 //
 // A cookie is the hash of the name (xxHash, 55 bits) and 7 bits that tell names of
 // equal hash apart.
@@ -59,6 +62,7 @@ const (
 	keyTrash   = 'k'
 
 	keySessions = 'm'
+	keyRecovery = 'j'
 )
 
 const (
