@@ -319,7 +319,7 @@ func (r *raw) Read(_ <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.Rea
 func (r *raw) Writev(_ <-chan struct{}, in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) {
 	r = r.of(&in.NodeId)
 	defer r.done()
-	if appends(in) && r.c.Shared() {
+	if appends(in) && (r.asks || r.c.Shared()) {
 		return r.append(in, data)
 	}
 	off, n := int64(in.Offset), 0
@@ -360,8 +360,8 @@ func (r *raw) append(in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) 
 		p = slices.Concat(data...)
 	}
 	ino, off, page := r.node(in.NodeId), int64(in.Offset), int64(os.Getpagesize())
-	if a, err := r.c.Attr(ino); err == nil && a.Size != off { // the journal has the wrong offset
-		if err := r.c.Revoke(); err != nil {
+	if a, err := r.c.Attr(ino); !r.asks && err == nil && a.Size != off { // the journal has the wrong offset
+		if err := r.c.Exclude(ino); err != nil {
 			return 0, status(err)
 		}
 	}
@@ -369,15 +369,19 @@ func (r *raw) append(in *gofuse.WriteIn, data [][]byte) (uint32, gofuse.Status) 
 	if head := off % page; head > 0 && head+int64(len(p)) == page { // the kernel parts writes there
 		at = fs.AppendPart
 	}
-	n, err := r.c.WriteSome(r.ctx(), ino, p, at, in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0)
+	n, err := r.once(&in.InHeader).WriteSome(r.ctx(), ino, p, at, in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0)
 	if err != nil {
 		r.refused(in, n)
 	}
 	if n == 0 {
 		return 0, status(err)
 	}
-	if a, err := r.c.Attr(ino); !r.asks && (err != nil || a.Size != off+int64(n)) {
-		r.hint(fs.Change{Ino: ino, Data: true, Off: min(off, a.Size)}) // it has the bytes in the wrong place
+	switch a, err := r.c.Attr(ino); {
+	case err == nil && a.Size == off+int64(n):
+	case r.asks: // its journal has the bytes in the wrong place
+		return uint32(n), status(r.c.Exclude(ino))
+	default: // and so has its cache
+		r.hint(fs.Change{Ino: ino, Data: true, Off: min(off, a.Size)})
 	}
 	return uint32(n), gofuse.OK
 }

@@ -100,13 +100,17 @@ func (j *journal) replay(to replayer, f *fence) (locked []uint64, err error) {
 		return nil, fmt.Errorf("its journal is incomplete: %w", ErrNotResumable)
 	}
 	for _, e := range list {
-		if e.state.Load() == entryAsked {
-			err = j.complete(e, to, f)
-		} else {
-			_, err = to.replay(e.request(), e.answer[:e.answerLen])
+		if e.state.Load() != entryAsked {
+			if _, err := to.replay(e.request(), e.answer[:e.answerLen]); err != nil {
+				return nil, err
+			}
 		}
-		if err != nil {
-			return nil, err
+	}
+	for _, e := range list { // last, since they may depend on what other mounts replay
+		if e.state.Load() == entryAsked {
+			if err := j.complete(e, to, f); err != nil {
+				return nil, err
+			}
 		}
 	}
 	return to.finish(j.holds())
@@ -170,17 +174,22 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 	} else if kind != kindNaming && kind != kindChanging {
 		return nil, fmt.Errorf("request %d in a journal: %w", op, atoll.ErrInvalid)
 	}
-	applied, answered := r.c.Applied(requestID(p)&^resentBit), len(before) > 0
-	if answered && r.c.Intact() {
+	id, node, answered := requestID(p)&^resentBit, r.node(changedNode(p)), len(before) > 0
+	switch {
+	case !answered:
+		r.c.AwaitReplays()
+	case r.c.Intact(), kind == kindChanging && r.c.WritesThrough(node):
 		return before, nil
+	case op == opCopyRange && r.c.WritesThrough(r.node(nodeID(p))):
+		return nil, fmt.Errorf("another client has used the source of a copy: %w", ErrNotResumable)
 	}
+	applied := r.c.Applied(id)
 	succeeded := applied || answered
 	var ino uint64
 	for node := range nodesOf(op, before) {
 		ino = node
 		s.changed[fs.Change{Ino: node}] = true
 	}
-	node := r.node(changedNode(p))
 	s.changed[fs.Change{Ino: node, Data: op == opWrite && !answered}] = true
 	if op == opCopyRange && len(before) >= replyHeader+4 { // it may have stopped early
 		(*gofuse.CopyFileRangeIn)(unsafe.Pointer(&p[0])).Len = uint64(binary.NativeEndian.Uint32(before[replyHeader:]))
@@ -193,13 +202,18 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 		a, _ := r.c.Attr(node) // an error comes again below
 		s.modes[node] = a.Mode
 	}
+	if applied && answered && op != opSetAttr {
+		return before, nil
+	}
 	var doubt bool
 	err = r.c.Replay(ino, func() {
 		switch {
+		case op == opWrite && !answered && r.asks:
+			answer = s.completeWrite(p, id)
 		case applied && op == opSetAttr:
 			answer = s.repeatSetAttr(p, node)
-		case applied && (answered || !returnsNode(op)):
-			answer = replyTo(requestID(p), 0, nil)
+		case applied && !returnsNode(op):
+			answer = replyTo(requestID(p), unix.Errno(status(s.commit(p))), nil)
 		case op == opWrite && !s.pinAppend(p, answered):
 			doubt = true
 		default:
@@ -227,7 +241,9 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 func (s *recovery) repeatSetAttr(p []byte, ino uint64) []byte {
 	r, in := s.raw, (*gofuse.SetAttrIn)(unsafe.Pointer(&p[0]))
 	in.Valid &^= gofuse.FATTR_MODE | gofuse.FATTR_UID | gofuse.FATTR_GID | gofuse.FATTR_KILL_SUIDGID
-	if a, err := r.c.Attr(ino); err == nil && a.Mode != s.modes[ino] && s.modes[ino] != 0 {
+	if r.c.Intact() || r.c.WritesThrough(ino) { // no write was replayed, and others' may have followed
+		in.Valid = 0
+	} else if a, err := r.c.Attr(ino); err == nil && a.Mode != s.modes[ino] && s.modes[ino] != 0 {
 		in.Valid, in.Mode = in.Valid|gofuse.FATTR_MODE, s.modes[ino]
 	}
 	return s.run(p)
@@ -238,8 +254,20 @@ func (s *recovery) deleted(ino uint64) bool {
 	return err == fs.ErrStale
 }
 
+// completeWrite runs a write of a mount without the lease, unless it is an append that the file has.
+func (s *recovery) completeWrite(p []byte, id uint64) []byte {
+	r, in := s.raw, (*gofuse.WriteIn)(unsafe.Pointer(&p[0]))
+	if !r.c.Appended(id) {
+		return s.run(p)
+	}
+	if r.c.Exclude(r.node(in.NodeId)) != nil || s.commit(p) != nil { // it may be at another offset
+		return replyTo(requestID(p), unix.EIO, nil)
+	}
+	return replyTo(requestID(p), 0, binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint32(nil, in.Size), 0))
+}
+
 // pinAppend makes an append a write at the offset that the kernel has named. An answered one was made
-// there, or the session has no token (see raw.append). It reports false if that is not known.
+// there, or it is not replayed (see raw.append). It reports false if that is not known.
 func (s *recovery) pinAppend(p []byte, answered bool) bool {
 	in := (*gofuse.WriteIn)(unsafe.Pointer(&p[0]))
 	if !appends(in) {
@@ -253,7 +281,7 @@ func (s *recovery) pinAppend(p []byte, answered bool) bool {
 // run returns the library's answer to a request that asks for no data.
 func (s *recovery) run(p []byte) []byte {
 	out := make([]byte, replyRoom)
-	n, st := s.library.HandleRequest([][]byte{p}, [][]byte{out})
+	n, st := s.execute(p, out, nil)
 	if !st.Ok() || n < replyHeader {
 		return replyTo(requestID(p), unix.Errno(st), nil)
 	}
@@ -269,7 +297,7 @@ func (s *recovery) finish(holds map[uint64]uint64) ([]uint64, error) {
 	if err := r.c.Recovered(r.ctx(), holds, s.client, r.recall); err != nil {
 		return nil, refusal(err)
 	}
-	if r.asks { // it may have missed notices, or have read what others have lost
+	if r.asks { // it may have missed notices
 		for node := range holds {
 			s.changed[fs.Change{Ino: node, Data: true}] = true
 		}

@@ -24,8 +24,9 @@ import (
 type crashing struct {
 	*moving
 	t      *testing.T
-	conn   net.Conn    // the primary's end
-	losing atomic.Bool // the next answer to a change is lost, with the connection
+	conn   net.Conn      // the primary's end
+	over   chan struct{} // closed when it is no longer served
+	losing atomic.Bool   // the next answer to a change is lost, with the connection
 }
 
 // lossyConn is that end.
@@ -45,8 +46,10 @@ func (l lossyConn) Write(p []byte) (int, error) {
 	return l.Conn.Write(p)
 }
 
-func newCrashing(t *testing.T, lease bool) *crashing {
-	c := &crashing{moving: newPrimary(t).mount(!lease, Options{}), t: t}
+func newCrashing(t *testing.T, lease bool) *crashing { return newPrimary(t).mountCrashing(t, lease) }
+
+func (p *primary) mountCrashing(t *testing.T, lease bool) *crashing {
+	c := &crashing{moving: p.mount(!lease, Options{}), t: t}
 	if !c.journal.active() {
 		t.Skip("needs Linux 6.9")
 	}
@@ -70,8 +73,12 @@ func (c *crashing) awaitToken() {
 func (c *crashing) reconnect() error {
 	near, far := connPair(c.t)
 	f, conn := c.p.f, lossyConn{far, c, c.paused.journal}
-	c.conn = far
-	c.p.served.Go(func() { _ = Serve(context.Background(), f, conn, c.o) }) // the other end sees an error
+	over := make(chan struct{})
+	c.conn, c.over = far, over
+	c.p.served.Go(func() {
+		defer close(over)
+		_ = Serve(context.Background(), f, conn, c.o) // the other end sees an error
+	})
 	next, err := c.paused.Relay(near, c.o)
 	if err == nil {
 		c.Mount, c.paused = next, nil
@@ -91,7 +98,7 @@ func (c *crashing) awaitLoss() {
 	case <-time.After(2 * time.Minute):
 		c.t.Fatal("the mount has not lost its connection")
 	}
-	c.p.served.Wait()
+	<-c.over
 	c.pause()
 }
 
@@ -241,15 +248,15 @@ func TestRecoverFilesAndLocks(t *testing.T) {
 	no(t, c.p.f.Check(t.Context()))
 }
 
-// A mount whose changes or locks another client has passed is refused, and undoes nothing.
+// A mount undoes nothing that another client has written since. The one with the lease is refused.
 func TestRecoveryAfterOthers(t *testing.T) {
 	for what, c := range map[string]struct {
 		lease   bool
 		line    string
 		resumed bool
 	}{
-		"a write":   {false, "echo mine 1<>file", false},
-		"a lock":    {false, "exec 3<file; flock 3", false},
+		"a write":   {false, "echo mine 1<>file", true},
+		"a lock":    {false, "exec 3<file; flock 3", true},
 		"the lease": {true, "cat file >/dev/null", false},
 		"a reader":  {false, "cat file >/dev/null", true},
 	} {

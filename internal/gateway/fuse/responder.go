@@ -213,7 +213,7 @@ func (s *responder) handle(p []byte) {
 
 // answer has the library put its answer into head and what follows in data, and sends it.
 func (s *responder) answer(p, head, data []byte) {
-	n, st := s.library.HandleRequest([][]byte{p}, [][]byte{head, data})
+	n, st := s.execute(p, head, data)
 	switch {
 	case !st.Ok():
 		s.link.reply(replyTo(requestID(p), unix.Errno(st), nil), nil)
@@ -228,6 +228,33 @@ func (s *responder) answer(p, head, data []byte) {
 	default:
 		s.link.reply(head[:min(n, len(head))], data[:max(n-len(head), 0)])
 	}
+}
+
+// execute has the library run a request, and commits what that has changed.
+func (s *responder) execute(p, head, data []byte) (int, gofuse.Status) {
+	n, st := s.library.HandleRequest([][]byte{p}, [][]byte{head, data})
+	if st.Ok() && n >= replyHeader && replyError(head) == 0 && s.commit(p) != nil {
+		return 0, gofuse.EIO // its outcome is not known
+	}
+	return n, st
+}
+
+// commit makes the change of a request durable, if the journal could not repeat it after a crash.
+func (s *responder) commit(p []byte) error {
+	r, op := s.raw, opcode(p)
+	switch kindOf(op, p) {
+	case kindNaming:
+		return r.c.CommitNames()
+	case kindChanging:
+		node := r.node(changedNode(p))
+		if op == opCopyRange && r.c.WritesThrough(r.node(nodeID(p))) { // others may change the source
+			if err := r.c.Exclude(node); err != nil {
+				return err
+			}
+		}
+		return r.c.Commit(r.ctx(), node)
+	}
+	return nil
 }
 
 // suspend is the first step of a pause. Requests must still be answered meanwhile: a notice waits

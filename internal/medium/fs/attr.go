@@ -55,7 +55,7 @@ func (c *Client) SetAttr(ctx context.Context, ino uint64, s Set) (Attr, error) {
 			}
 		}
 	}
-	if err := c.begin(); err != nil {
+	if err := c.beginOn(ino); err != nil {
 		return Attr{}, err
 	}
 	defer c.end()
@@ -288,7 +288,7 @@ func (c *Client) RemoveXattr(ino uint64, name string) error {
 func (c *Client) editXattr(ino uint64, name string, change func(in *inode, old []byte, there bool, b *batch) error) error {
 	defer c.settle()
 	f := c.f
-	if err := c.begin(); err != nil {
+	if err := c.beginOn(ino); err != nil {
 		return err
 	}
 	defer c.end()

@@ -1,7 +1,6 @@
 package fs
 
 import (
-	"cmp"
 	"context"
 	"math/rand/v2"
 	"slices"
@@ -252,7 +251,11 @@ func (c *Client) read(ctx context.Context, ino uint64, p []byte, off int64, keep
 	if off < 0 {
 		return 0, ErrInvalid
 	}
-	return f.readAt(ctx, in, p, off, keepAtime)
+	n, err := f.readAt(ctx, in, p, off, keepAtime)
+	if err == nil {
+		err = c.commitRead(ctx, in)
+	}
+	return n, err
 }
 
 // notRegular is the error of a data operation on what has no data.
@@ -298,7 +301,7 @@ func (c *Client) WriteSome(ctx context.Context, ino uint64, p []byte, off int64,
 		return 0, err
 	}
 	defer f.updateClaim()
-	in, err := c.regular(ino)
+	in, err := c.regular(ino, ino)
 	if err != nil {
 		return 0, err
 	}
@@ -308,7 +311,8 @@ func (c *Client) WriteSome(ctx context.Context, ino uint64, p []byte, off int64,
 	if full != nil && full != ErrQuota {
 		return 0, full
 	}
-	if off == Append || off == AppendPart {
+	appends := off == Append || off == AppendPart
+	if appends {
 		if err := c.lockEnd(ctx, in, off == AppendPart); err != nil {
 			return 0, err
 		}
@@ -327,6 +331,10 @@ func (c *Client) WriteSome(ctx context.Context, ino uint64, p []byte, off int64,
 	case len(p) > 0:
 		if err = f.forbidIf(in, off == in.size); err == nil {
 			n, err = f.writeAt(ctx, in, p, off)
+			in.noteWriter(c)
+		}
+		if appends && err == nil {
+			err = c.markAppend(in)
 		}
 	}
 	demoted := (err == nil || n > 0) && kill && in.killPriv()
@@ -341,10 +349,10 @@ func (c *Client) WriteSome(ctx context.Context, ino uint64, p []byte, off int64,
 	return n, err
 }
 
-// regular returns a pinned regular file and lets a change of it begin.
-func (c *Client) regular(ino uint64) (*inode, error) {
+// regular returns a pinned regular file and lets a change of the inode changed begin.
+func (c *Client) regular(ino, changed uint64) (*inode, error) {
 	f := c.f
-	if err := c.begin(); err != nil {
+	if err := c.beginOn(changed); err != nil {
 		return nil, err
 	}
 	in, err := f.get(ino)
@@ -367,7 +375,10 @@ func (c *Client) Fsync(ctx context.Context, ino uint64) error {
 		return err
 	}
 	defer c.changing.Add(-1)
-	return cmp.Or(c.f.store(ctx, ino, c.f.fsync), c.reportLoss(ino))
+	if err := c.resolveConflicts(ino, false); err != nil {
+		return err
+	}
+	return c.f.store(ctx, ino, c.f.fsync)
 }
 
 // Barrier keeps a crash from leaving any later change of names or attributes without what a file

@@ -48,13 +48,16 @@
 //	F9  A session resumes only with all that was acknowledged to it, and with all its
 //	    locks. While the one with the lease is suspended nobody else gets a lock, and
 //	    its kernel learns of an unlock after the changes that came before.
-//	F10 While the index has the token of a session, no other client has changed, synced or
-//	    locked anything since the checkpoint that gave it. Only with it is a journal replayed,
-//	    and a session recovered that has the lease or a lock.
+//	F10 Only with its token is a journal replayed, and a session recovered that has the lease
+//	    or a lock. While the index has the token of the session with the lease, no other client
+//	    has changed, synced or locked anything since the checkpoint that gave it; while it has
+//	    another's, none has since the crash.
+//	F11 An answered change of a session without the lease is durable, or no other client has
+//	    changed the same inode, or any name, after it.
 //
 // # Locks
 //
-// recoveries.replaying, FS.gate (reading), recoveries.mu, FS.moves, inodes' tokens and then inodes, both by ascending
+// recoveries.replaying, FS.gate (reading), recoveries.mu, recoveries.conflicts, FS.moves, inodes' tokens and then inodes, both by ascending
 // number, the counts of pages' users (until the batch is committed), then for memory
 // work: the allocator (which also reads the index), the dirty list,
 // a client's holds, a shard of the inode cache.

@@ -68,6 +68,9 @@ type inode struct {
 
 	unfinished *unfinished // an append, or nil
 
+	writer uint64 // the client whose writes may not be durable; 0 or severalWriters
+	writes uint64 // counts them
+
 	flags    Flags // see flagsOf
 	hasFlags bool  // they were read
 }

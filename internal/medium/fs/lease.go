@@ -49,7 +49,7 @@ type unfinished struct {
 // this one is.
 func (c *Client) lockEnd(ctx context.Context, in *inode, more bool) error {
 	in.mu.Lock()
-	for u := in.unfinished; u != nil && u.by != c && time.Now().Before(u.until); u = in.unfinished {
+	for u := in.unfinished; u != nil && u.by.id != c.id && time.Now().Before(u.until); u = in.unfinished {
 		in.mu.Unlock()
 		select {
 		case <-u.done:

@@ -13,16 +13,18 @@ import (
 )
 
 // A session can outlive a crash of the primary, or of its mount's server. The mount keeps a journal
-// of its changes since its last Checkpoint, and replays it: Recover, Replay, Recovered. That gives
-// the state which its kernel knows only if no other client has changed or locked anything since the
-// checkpoint. So a checkpoint returns a token, which the index stores, and another client revokes
-// that durably before it does either (F10).
+// of its changes since its last Checkpoint, and replays it: Recover, Replay, Recovered. The right to
+// do so is a token, which a checkpoint returns and the index stores. Another client revokes it durably
+// before it changes or locks anything (F10): at once if the session has the lease, since its kernel
+// caches everything, and else only if it has crashed and is late. conflicts.go has the rest.
 
 const (
 	// recoveryGrace is how long a crashed session with a token keeps others from changes and locks.
 	recoveryGrace = 3 * time.Second
 	// replayGrace is how long each step of its recovery may.
 	replayGrace = 10 * time.Second
+	// recoveryPoll is how often one who waits for it looks.
+	recoveryPoll = 10 * time.Millisecond
 	// maxCheckpointLocks bounds the locks of a session that can be recovered.
 	maxCheckpointLocks = 4096
 )
@@ -33,6 +35,7 @@ var errRevoked = fmt.Errorf("another client has changed or locked files around t
 // recoveries are the sessions that the index has in keyRecovery.
 type recoveries struct {
 	replaying sync.Mutex // held while a request is replayed, and while a token is revoked
+	conflicts sync.Mutex // guards the maps of every session's writer
 
 	mu     sync.Mutex // held while the record is changed and stored
 	list   []*Client
@@ -41,6 +44,7 @@ type recoveries struct {
 
 // recoverable is the part of a session that is about crashes.
 type recoverable struct {
+	writer
 	journal    bool          // see SessionOptions
 	token      atomic.Uint64 // changed under recoveries.mu; 0 only once the index says so
 	disturbed  atomic.Bool   // another client has changed or locked something since the last checkpoint
@@ -49,16 +53,17 @@ type recoverable struct {
 	holdsAll   atomic.Bool   // the primary has crashed: its holds and locks are not known
 	crashed    atomic.Int64  // when it crashed or last replayed something (Unix nanoseconds); else 0
 	replay     atomic.Pointer[replay]
-	disconnect func()   // guarded by recoveries.mu; nil while nobody serves it
-	doubtful   sync.Map // inodes whose next fsync fails; 0 stands for Sync
+	disconnect func() // guarded by recoveries.mu; nil while nobody serves it
 }
 
 // replay is a recovery under way.
 type replay struct {
-	token   uint64            // of the mount's checkpoint
-	applied map[uint64]uint64 // requests that the index has, and the inodes that they returned
-	locks   lockTable         // what the session's locks will be
-	ino     uint64            // for the inode that the present request makes; 0 for a new number
+	token    uint64            // of the mount's checkpoint
+	applied  map[uint64]uint64 // requests that the index has, and the inodes that they returned
+	appended map[uint64]bool   // requests whose appends the files have
+	caughtUp atomic.Bool       // all that had an answer was replayed
+	locks    lockTable         // what the session's locks will be
+	ino      uint64            // for the inode that the present request makes; 0 for a new number
 }
 
 // InodeLock is a lock and its file.
@@ -70,7 +75,7 @@ type InodeLock struct {
 // Checkpoint is what a mount needs for Recover, besides its later changes.
 type Checkpoint struct {
 	Session uint64      `json:"session"`         // 0 if it cannot be recovered
-	Token   uint64      `json:"token,omitempty"` // 0 while other clients are at work
+	Token   uint64      `json:"token,omitempty"` // 0 for one with the lease while other clients are at work
 	Locks   []InodeLock `json:"locks,omitempty"`
 }
 
@@ -87,23 +92,14 @@ func (c *Client) For(request uint64) *Client {
 }
 
 // begin is FS.begin for a change by this client; end lets it out.
-func (c *Client) begin() error {
-	if err := c.announce(); err != nil {
-		return err
-	}
-	err := c.f.begin()
-	if err != nil {
-		c.changing.Add(-1)
-	}
-	return err
-}
+func (c *Client) begin() error { return c.beginOn() }
 
 func (c *Client) end() {
 	c.f.end()
 	c.changing.Add(-1)
 }
 
-// announce revokes the tokens of all other sessions. The caller takes one from c.changing when its
+// announce tells all other sessions of a change. The caller takes one from c.changing when its
 // change is made and told. The trash only follows the changes of others.
 func (c *Client) announce() error {
 	c.changing.Add(1)
@@ -122,25 +118,46 @@ func (c *Client) disturbOthers(patient bool) error {
 		if o.session == nil || o.id == c.id {
 			continue
 		}
-		if patient {
-			o.awaitRecovery()
-		}
-		if err := o.Revoke(); err != nil {
+		if err := o.disturb(c, patient); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// disturb tells a session that another client is about to change or lock something.
+func (c *Client) disturb(by *Client, patient bool) error {
+	s, shares := c.session, c.sharesJournal()
+	if patient && !(shares && c.Intact()) {
+		c.awaitRecovery()
+	}
+	if !shares {
+		return c.revoke()
+	}
+	s.noteDisturbed()
+	// Replays pass each other. A new change must not come before one.
+	if p := by.replaying(); !c.Intact() && s.crashed.Load() != 0 && (p == nil || p.caughtUp.Load() && !c.hasReplayed()) {
+		return c.revoke()
+	}
+	return c.join()
+}
+
+func (s *recoverable) noteDisturbed() {
+	if !s.disturbed.Load() {
+		s.diverged.Store(true)
+		s.disturbed.Store(true)
+	}
+}
+
 // awaitCrashed revokes the tokens of the crashed sessions that do not come back in time, for a client
-// that wants a lock or the lease: their locks are not known until then.
+// that wants a lock or the lease: they may have locks.
 func (c *Client) awaitCrashed() error {
 	for _, o := range c.f.clients.all() {
-		if o.session == nil {
+		if o.session == nil || o.session.crashed.Load() == 0 || o.Intact() && !o.needsToken() {
 			continue
 		}
 		if o.awaitRecovery(); o.session.crashed.Load() != 0 {
-			if err := o.Revoke(); err != nil {
+			if err := o.revoke(); err != nil {
 				return err
 			}
 		}
@@ -150,29 +167,46 @@ func (c *Client) awaitCrashed() error {
 
 // awaitRecovery returns when the session is not in its grace period.
 func (c *Client) awaitRecovery() {
-	for s := c.session; ; <-time.After(10 * time.Millisecond) {
-		crashed, grace := s.crashed.Load(), recoveryGrace
-		if s.replay.Load() != nil {
-			grace = replayGrace
-		}
-		if crashed == 0 || s.token.Load() == 0 || time.Since(time.Unix(0, crashed)).Abs() > grace || c.f.open.Err() != nil {
-			return
+	for c.inGrace() {
+		<-time.After(recoveryPoll)
+	}
+}
+
+func (c *Client) inGrace() bool {
+	s := c.session
+	crashed, grace := s.crashed.Load(), recoveryGrace
+	if s.replay.Load() != nil {
+		grace = replayGrace
+	}
+	return crashed != 0 && s.token.Load() != 0 && time.Since(time.Unix(0, crashed)).Abs() <= grace && c.f.open.Err() == nil
+}
+
+func (c *Client) hasReplayed() bool {
+	p := c.replaying()
+	return p != nil && p.caughtUp.Load()
+}
+
+// AwaitReplays is called during a recovery when all requests that had an answer were replayed. It
+// returns when that is so for all sessions of which a crash has lost something, or their time is up.
+func (c *Client) AwaitReplays() {
+	if c.replaying().caughtUp.Swap(true) {
+		return
+	}
+	for _, o := range c.f.clients.all() {
+		for o.session != nil && !o.Intact() && !o.hasReplayed() && o.inGrace() {
+			c.session.crashed.Store(time.Now().UnixNano())
+			<-time.After(recoveryPoll)
 		}
 	}
 }
 
-// Revoke keeps the journal of a session from being replayed, until a later checkpoint. The session
-// calls it itself before a change that would come out differently a second time.
-func (c *Client) Revoke() error {
+// revoke keeps the journal of a session from being replayed, until a later checkpoint.
+func (c *Client) revoke() error {
 	s, r := c.session, &c.f.recoveries
 	if s == nil {
 		return nil
 	}
-	if !s.disturbed.Load() {
-		s.diverged.Store(true)
-		s.disturbed.Store(true)
-	}
-	if s.token.Load() == 0 {
+	if s.noteDisturbed(); s.token.Load() == 0 {
 		return nil
 	}
 	r.replaying.Lock()
@@ -200,21 +234,7 @@ func (c *Client) Sync(ctx context.Context) error {
 		return err
 	}
 	defer c.changing.Add(-1)
-	if err := c.f.Sync(ctx); err != nil {
-		return err
-	}
-	return c.reportLoss(0)
-}
-
-// reportLoss returns an error, once, for an inode of which the session may have read what a crash has lost.
-func (c *Client) reportLoss(ino uint64) error {
-	if c.session == nil {
-		return nil
-	}
-	if _, lost := c.session.doubtful.LoadAndDelete(ino); lost {
-		return fmt.Errorf("a crash may have lost what others had written and not synced: %w", atoll.ErrIO)
-	}
-	return nil
+	return c.f.Sync(ctx)
 }
 
 // Checkpoint makes the session one that can be recovered, from a state that has all changes which
@@ -229,18 +249,24 @@ func (c *Client) Checkpoint(ctx context.Context, dirty bool, informed func() boo
 	case f.opts.ReadOnly:
 		return Checkpoint{Session: f.versionID() * bit(len(locks) == 0)}, nil
 	}
+	if err := c.beginRound(); err != nil {
+		return Checkpoint{}, err
+	}
 	quiet := !s.disturbed.Swap(false)
 	if slices.ContainsFunc(f.clients.all(), func(o *Client) bool { return o != c && o.changing.Load() > 0 }) {
 		quiet = false
 		s.disturbed.Store(true) // it may go on until the next checkpoint has begun
 	}
-	renew := quiet && s.token.Load() == 0 && !(c.HasLease() && (f.locks.hasOthers(c) || !informed()))
+	renew := s.token.Load() == 0 && (!c.HasLease() || quiet && !f.locks.hasOthers(c) && informed())
 	if dirty || renew {
 		if err := f.Sync(ctx); err != nil {
 			return Checkpoint{}, err
 		}
 	}
 	token, err := c.register(renew)
+	if err == nil {
+		c.endRound(quiet)
+	}
 	if len(locks) > maxCheckpointLocks { // only now: the mount drops its entries in any case
 		return Checkpoint{}, err
 	}
@@ -268,7 +294,7 @@ func (c *Client) register(renew bool) (token uint64, err error) {
 	}
 	if renew {
 		s.token.Store(uint64(time.Now().UnixNano()) ^ f.opts.Epoch<<48 | 1)
-		if s.disturbed.Load() { // by one who has not seen the token
+		if c.HasLease() && s.disturbed.Load() { // by one who has not seen the token
 			s.token.Store(0)
 		}
 	}
@@ -296,6 +322,7 @@ func (c *Client) unregister() {
 		}
 		s.token.Store(0)
 	}
+	c.forgetJournal()
 	if s.marks.Swap(0) > 0 || i >= 0 {
 		b := f.index.batch()
 		dropMarks(b, c.id)
@@ -312,6 +339,7 @@ func (c *Client) Abandon() {
 	if s.disconnect = nil; listed {
 		s.replay.Store(nil)
 		s.crashed.Store(time.Now().UnixNano())
+		c.repeatRound()
 	}
 	r.mu.Unlock()
 	if !listed {
@@ -359,7 +387,7 @@ func (f *FS) Recover(from Checkpoint, o ClientOptions) (*Client, error) {
 	if c.HasLease() && !c.hasToken(p) {
 		err = errRevoked
 	} else {
-		p.applied, err = c.loadMarks()
+		err = c.loadMarks(p)
 	}
 	if err != nil {
 		c.Close()
@@ -424,6 +452,9 @@ func (c *Client) Applied(request uint64) bool {
 	return ok
 }
 
+// Appended is Applied for an append.
+func (c *Client) Appended(request uint64) bool { return c.replaying().appended[request] }
+
 // Replay calls fn, which repeats a change with this client, unless another client has come between.
 // If the change has made an inode before, ino is its number.
 func (c *Client) Replay(ino uint64, fn func()) error {
@@ -475,6 +506,7 @@ func (c *Client) madeBefore() (ino uint64, ok bool) {
 // kernel holds, and how often. The caller has it drop what it has cached of them, and calls CaughtUp.
 func (c *Client) Recovered(ctx context.Context, holds map[uint64]uint64, o ClientOptions, recall func()) error {
 	f, s, p := c.f, c.session, c.replaying()
+	c.AwaitReplays() // or its programs could read what they have seen replaced
 	if err := f.Sync(ctx); err != nil {
 		return err
 	}
@@ -484,12 +516,6 @@ func (c *Client) Recovered(ctx context.Context, holds map[uint64]uint64, o Clien
 	defer f.exit()
 	if err := c.adopt(p, o, recall); err != nil {
 		return err
-	}
-	if !c.Intact() && !c.hasToken(p) {
-		s.doubtful.Store(uint64(0), true)
-		for ino := range holds {
-			s.doubtful.Store(ino, true)
-		}
 	}
 	before := c.sortedHolds()
 	for ino, n := range holds {

@@ -40,20 +40,24 @@ func TestLostNumbersAreNotReused(t *testing.T) {
 	}
 }
 
-// A token is void once another client has changed, synced or locked anything, and comes back with
-// the second checkpoint after that.
+// The token of the session with the lease is void once another client has changed, synced or locked
+// anything, and comes back with the second checkpoint after that.
 func TestOthersRevokeToken(t *testing.T) {
 	r := newReopened(t)
 	other := r.Attach(ClientOptions{})
 	a, err := other.Make(Root, "a", Make{})
 	no(t, err)
 	c := r.Attach(journalOptions())
+	c.Lease(func() {})
 	for what, do := range map[string]func() error{
 		"write": func() error { return other.Write(t.Context(), a.Ino, []byte("x"), 0, false) },
 		"make":  func() error { _, err := other.Make(Root, "b", Make{}); return err },
 		"chmod": func() error { _, err := other.SetAttr(t.Context(), a.Ino, Set{Fields: SetMode}); return err },
 		"fsync": func() error { return other.Fsync(t.Context(), a.Ino) },
-		"lock":  func() error { return other.Lock(t.Context(), a.Ino, wholeFile, nil) },
+		"lock": func() error {
+			defer other.Unlock(a.Ino, 0)
+			return other.Lock(t.Context(), a.Ino, wholeFile, nil)
+		},
 	} {
 		before := checkpoint(t, c)
 		no(t, do())
@@ -66,6 +70,7 @@ func TestOthersRevokeToken(t *testing.T) {
 		}
 	}
 	c.Close()
+	no(t, other.Lock(t.Context(), a.Ino, wholeFile, nil))
 	leased := r.Attach(journalOptions())
 	if !leased.Lease(func() {}) || checkpoint(t, leased).Token != 0 {
 		t.Error("a kernel that keeps another's lock gets a token")
@@ -191,24 +196,8 @@ func TestCheckpointWithManyLocks(t *testing.T) {
 	}
 }
 
-// A reader that may have seen what a crash has lost hears so at its next fsync.
-func TestRecoveredReaderHearsOfLoss(t *testing.T) {
-	r, o := newReopened(t), journalOptions()
-	at := checkpoint(t, r.Attach(o))
-	a, err := r.Attach(ClientOptions{}).Make(Root, "a", Make{})
-	no(t, errors.Join(err, r.Sync(t.Context())))
-	r.crash(Options{Medium: 7, Epoch: 2})
-	c, err := r.Recover(at, o)
-	no(t, err)
-	no(t, c.Recovered(t.Context(), map[uint64]uint64{a.Ino: 1}, o, func() {}))
-	if !errors.Is(c.Fsync(t.Context(), a.Ino), atoll.ErrIO) || !errors.Is(c.Sync(t.Context()), atoll.ErrIO) {
-		t.Error("the first sync succeeds")
-	}
-	no(t, errors.Join(c.Fsync(t.Context(), a.Ino), c.Sync(t.Context())))
-}
-
 func sampleRecoveries() storedRecoveries {
-	return storedRecoveries{7, 300, []storedRecovery{{1 << 63, 99, true, false, "user a", "hére"}, {id: 2, diverged: true}}}
+	return storedRecoveries{7, 300, []storedRecovery{{1 << 63, 99, true, false, "user a", "hére", nil}, {id: 2, diverged: true, conflicts: []uint64{0, 300}}}}
 }
 
 func TestGoldenRecoveries(t *testing.T) {

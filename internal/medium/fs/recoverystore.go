@@ -26,7 +26,7 @@ const (
 //	version (1), medium, epoch in which it was written
 //	list of sessions:
 //	  number, token (0 for none), flags (1 has the lease, 2 has seen changes of others),
-//	  owner (text), place (text)
+//	  owner (text), place (text), list of inodes that it writes through (0 for all)
 type storedRecoveries struct {
 	medium, epoch uint64
 	list          []storedRecovery
@@ -36,6 +36,7 @@ type storedRecovery struct {
 	id, token       uint64
 	lease, diverged bool
 	owner, place    string
+	conflicts       []uint64
 }
 
 func (r *storedRecoveries) encode() []byte {
@@ -44,6 +45,7 @@ func (r *storedRecoveries) encode() []byte {
 		b = appendVarints(b, s.id, s.token, bit(s.lease)|bit(s.diverged)<<1)
 		b = append(appendVarints(b, uint64(len(s.owner))), s.owner...)
 		b = append(appendVarints(b, uint64(len(s.place))), s.place...)
+		b = appendVarints(appendVarints(b, uint64(len(s.conflicts))), s.conflicts...)
 	}
 	return b
 }
@@ -65,7 +67,7 @@ func decodeRecoveries(b []byte) (storedRecoveries, error) {
 	}
 	r := storedRecoveries{medium: v.number(), epoch: v.number(), list: readList(v, func() storedRecovery {
 		id, token, flags := v.number(), v.number(), v.atMost(3)
-		return storedRecovery{id, token, flags&1 != 0, flags&2 != 0, v.text(), v.text()}
+		return storedRecovery{id, token, flags&1 != 0, flags&2 != 0, v.text(), v.text(), readList(v, v.number)}
 	})}
 	if v.bad || len(v.rest) > 0 {
 		return storedRecoveries{}, fmt.Errorf("sessions to recover: %w", atoll.ErrCorrupt)
@@ -84,7 +86,7 @@ func (f *FS) storeRecoveries(revoked *Client) error {
 	r := storedRecoveries{medium: f.opts.Medium, epoch: f.opts.Epoch}
 	for _, c := range f.recoveries.list {
 		s := c.session
-		r.list = append(r.list, storedRecovery{c.id, s.token.Load() * bit(c != revoked), c.HasLease(), s.diverged.Load(), s.owner, s.home})
+		r.list = append(r.list, storedRecovery{c.id, s.token.Load() * bit(c != revoked), c.HasLease(), s.diverged.Load(), s.owner, s.home, c.storedConflicts()})
 	}
 	b := f.index.batch()
 	if len(r.list) == 0 || f.recoveries.hidden {
@@ -167,6 +169,11 @@ func (f *FS) loadRecoveries() error {
 		s := c.session
 		s.token.Store(stored.token)
 		s.diverged.Store(stored.diverged)
+		s.checkpointed.Store(true)
+		s.conflicts = map[uint64]*conflict{}
+		for _, ino := range stored.conflicts {
+			s.conflicts[ino] = &conflict{synced: true, durable: true}
+		}
 		s.holdsAll.Store(true)
 		s.crashed.Store(time.Now().UnixNano())
 		if stored.lease {
@@ -182,27 +189,69 @@ func (c *Client) mark(b *batch, ino uint64) {
 	if _, marked := c.madeBefore(); marked || c.request == 0 || c.f.opts.Epoch == 0 {
 		return
 	}
-	n := c.session.marks.Add(1)
-	k := key2(keyRecovery, c.id, n%MaxJournal)
-	var room [3 * binary.MaxVarintLen64]byte
-	b.set(k.two(), appendVarints(room[:0], n, c.request, ino))
+	c.putMark(b, ino)
 }
 
-// loadMarks returns the session's latest requests that the index has, and their inodes.
-func (c *Client) loadMarks() (map[uint64]uint64, error) {
-	applied, last := map[uint64]uint64{}, uint64(0)
+func (c *Client) putMark(b *batch, facts ...uint64) {
+	n := c.session.marks.Add(1)
+	k := key2(keyRecovery, c.id, n%MaxJournal)
+	var room [4 * binary.MaxVarintLen64]byte
+	b.set(k.two(), appendVarints(appendVarints(room[:0], n, c.request), facts...))
+}
+
+// markAppend notes where the append of the client's request has ended. The inode is still locked, so
+// the mark is durable no later than that size.
+func (c *Client) markAppend(in *inode) error {
+	if c.request == 0 || c.f.opts.Epoch == 0 || !c.sharesJournal() {
+		return nil
+	}
+	b := c.f.index.batch()
+	c.putMark(b, in.ino, uint64(in.size))
+	return b.commit()
+}
+
+// loadMarks finds the session's latest requests that the file system has. It drops the marks of lost
+// appends, because others will soon take their place.
+func (c *Client) loadMarks(p *replay) error {
+	type appendMark struct{ slot, request, ino, end uint64 }
+	var appends []appendMark
+	p.applied, p.appended = map[uint64]uint64{}, map[uint64]bool{}
+	last := uint64(0)
 	from, to := key2(keyRecovery, c.id, 0), key2(keyRecovery, c.id, MaxJournal)
 	err := c.f.index.scan(from.two(), to.two(), func(_, value []byte) (bool, error) {
 		v := &varints{rest: value}
 		n, request, ino := v.number(), v.number(), v.number()
+		if last = max(last, n); len(v.rest) > 0 {
+			appends = append(appends, appendMark{n % MaxJournal, request, ino, v.number()})
+		} else {
+			p.applied[request] = ino
+		}
 		if v.bad {
 			return false, fmt.Errorf("applied request of a mount: %w", atoll.ErrCorrupt)
 		}
-		applied[request], last = ino, max(last, n)
 		return true, nil
 	})
 	c.session.marks.Store(last)
-	return applied, err
+	if err != nil || len(appends) == 0 {
+		return err
+	}
+	var lost []uint64
+	for _, m := range appends {
+		switch a, err := c.attr(m.ino); {
+		case err != nil && err != ErrStale:
+			return err
+		case c.Intact(), err == nil && uint64(a.Size) >= m.end:
+			p.appended[m.request] = true
+		default:
+			lost = append(lost, m.slot)
+		}
+	}
+	b := c.f.index.batch()
+	for _, slot := range lost {
+		k := key2(keyRecovery, c.id, slot)
+		b.delete(k.two())
+	}
+	return b.commit()
 }
 
 func dropMarks(b *batch, session uint64) {

@@ -99,7 +99,10 @@ func (c *Client) interpose(o SessionOptions) {
 }
 
 // HasLease reports whether the client has the lease.
-func (c *Client) HasLease() bool { return c.f.clients.lessee.Load() == c }
+func (c *Client) HasLease() bool {
+	l := c.f.clients.lessee.Load()
+	return l != nil && l.id == c.id
+}
 
 func (c *Client) notifyOrKeep(ch Change) {
 	s := c.session

@@ -154,6 +154,9 @@ func (c *Client) Copy(ctx context.Context, from uint64, off int64, to uint64, ds
 	if a.Mode&typeMask == modeReg { // a copy within a file may make it longer
 		n = max(min(n, a.Size-off), 0)
 	}
+	if err := c.noteSource(ctx, from); err != nil {
+		return 0, err
+	}
 	buf := host.Alloc(1 << 20)
 	defer buf.Release()
 	done := int64(0)
@@ -192,7 +195,7 @@ func (c *Client) refer(ctx context.Context, from uint64, off int64, to uint64, d
 	if err := f.admit(ctx, 2*pageSize); err != nil { // for its extents
 		return 0, err
 	}
-	a, err := c.regular(from)
+	a, err := c.regular(from, to)
 	if err != nil {
 		return 0, err
 	}

@@ -33,7 +33,7 @@ func (c *Client) Allocate(ctx context.Context, ino uint64, mode uint32, off, n i
 			return err
 		}
 	}
-	in, err := c.regular(ino)
+	in, err := c.regular(ino, ino)
 	if err != nil {
 		return err
 	}

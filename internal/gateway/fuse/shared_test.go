@@ -1,0 +1,160 @@
+package fuse
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// pair is two mounts without the lease.
+type pair [2]*crashing
+
+func newPair(t *testing.T) pair {
+	p := newPrimary(t)
+	return pair{p.mountCrashing(t, false), p.mountCrashing(t, false)}
+}
+
+// crash ends the primary in the middle of its work, and recovers both mounts at the next one.
+func (both pair) crash() {
+	p := both[0].p
+	for _, c := range both {
+		_ = c.conn.Close() // it may be closed
+	}
+	p.f.Abort()
+	for _, c := range both {
+		c.awaitLoss()
+	}
+	p.open()
+	var wg sync.WaitGroup
+	var errs [2]error
+	for i, c := range both {
+		wg.Go(func() { errs[i] = c.reconnect() })
+	}
+	wg.Wait()
+	no(p.t, errors.Join(errs[:]...))
+}
+
+// through runs steps on both mounts at once, and through some crashes. It returns how many each has made.
+func (both pair) through(t *testing.T, step func(mount int, dir string) error) (steps [2]int) {
+	var stop atomic.Bool
+	var counts [2]atomic.Int64
+	failed := make(chan error, 2)
+	for i, c := range both {
+		go func(dir string) {
+			var err error
+			for err == nil && !stop.Load() {
+				err = step(i, dir)
+				counts[i].Add(1)
+			}
+			stop.Store(true)
+			failed <- err
+		}(c.Dir())
+	}
+	for range 5 {
+		more := 10 + rand.Int64N(30)
+		a, b := counts[0].Load()+more, counts[1].Load()+more
+		for !stop.Load() && (counts[0].Load() < a || counts[1].Load() < b) {
+			time.Sleep(time.Millisecond)
+		}
+		if rand.IntN(4) > 0 {
+			both.crash()
+			continue
+		}
+		both[0].disconnect()
+		no(t, both[0].reconnect())
+	}
+	stop.Store(true)
+	no(t, errors.Join(<-failed, <-failed))
+	both.crash()
+	no(t, both[0].p.f.Check(t.Context()))
+	return [2]int{int(counts[0].Load()), int(counts[1].Load())}
+}
+
+// Two writers of different files lose nothing that they have not synced.
+func TestWritersOfOwnFiles(t *testing.T) {
+	both, local, seed := newPair(t), t.TempDir(), rand.Uint64()
+	t.Log("seed", seed)
+	var changes [2]*rand.Rand
+	for i, c := range both {
+		changes[i] = rand.New(rand.NewPCG(seed, uint64(i)))
+		no(t, errors.Join(os.Mkdir(fmt.Sprint(c.Dir(), "/", i), 0o700), os.Mkdir(fmt.Sprint(local, "/", i), 0o700)))
+	}
+	both.through(t, func(i int, dir string) error {
+		change := randomChange(changes[i])
+		if got, want := change(fmt.Sprint(dir, "/", i)), change(fmt.Sprint(local, "/", i)); !errors.Is(got, want) {
+			return fmt.Errorf("a change returns %v, want %v", got, want)
+		}
+		return nil
+	})
+	if !maps.Equal(tree(t, both[0].p.mount(true, Options{}).Dir()), tree(t, local)) {
+		t.Error("the file system differs from the local one")
+	}
+}
+
+// Each append to a common file is there once, even where the lines cannot be told apart.
+func TestWritersOfOneLog(t *testing.T) {
+	both := newPair(t)
+	steps := both.through(t, func(_ int, dir string) error {
+		return withFile(dir+"/log", unix.O_WRONLY|unix.O_CREAT|unix.O_APPEND, func(fd int) error { _, err := unix.Write(fd, []byte("1234567\n")); return err })
+	})
+	got, err := os.ReadFile(both[0].p.mount(true, Options{}).Dir() + "/log")
+	if no(t, err); string(got) != strings.Repeat("1234567\n", steps[0]+steps[1]) {
+		t.Errorf("%d bytes after %v appends of 8", len(got), steps)
+	}
+}
+
+// Locks exclude through crashes, and no update that was made under one is lost.
+func TestWritersOfOneCounter(t *testing.T) {
+	both := newPair(t)
+	var inside atomic.Bool
+	steps := both.through(t, func(_ int, dir string) error {
+		return withFile(dir+"/counter", unix.O_RDWR|unix.O_CREAT, func(fd int) error {
+			err := unix.Flock(fd, unix.LOCK_EX)
+			for err == unix.EINTR {
+				err = unix.Flock(fd, unix.LOCK_EX)
+			}
+			if err != nil || inside.Swap(true) {
+				return fmt.Errorf("both have the lock, or none: %v", err)
+			}
+			text := make([]byte, 20)
+			n, rerr := unix.Pread(fd, text, 0)
+			count, _ := strconv.Atoi(string(text[:max(n, 0)])) // none at first
+			_, werr := unix.Pwrite(fd, []byte(strconv.Itoa(count+1)), 0)
+			mark := unix.Mknod(fmt.Sprint(dir, "/", count), unix.S_IFREG|0o600, 0)
+			inside.Store(false)
+			return errors.Join(rerr, werr, mark, unix.Flock(fd, unix.LOCK_UN))
+		})
+	})
+	dir := both[0].p.mount(true, Options{}).Dir()
+	got, err := os.ReadFile(dir + "/counter")
+	if no(t, err); string(got) != strconv.Itoa(steps[0]+steps[1]) || len(tree(t, dir)) != steps[0]+steps[1]+1 {
+		t.Errorf("the counter is %s and there are %d files, after %v steps", got, len(tree(t, dir)), steps)
+	}
+}
+
+// Neither an old write nor an old name comes back over another mount's newer one.
+func TestReplaysKeepOrder(t *testing.T) {
+	both := newPair(t)
+	var shells [2]*script
+	for i, c := range both {
+		c.stopCheckpoints()
+		c.stopCheckpoints = func() {}
+		shells[i] = startScript(t, c.Dir())
+	}
+	for i, s := range shells { // so that either order of the replays would be wrong for one file
+		s.says(fmt.Sprintf("echo old >data%d; echo old >a; mv a name%[1]d", i), "")
+		shells[1-i].says(fmt.Sprintf("echo new 1<>data%d; echo new >a; mv a name%[1]d", i), "")
+	}
+	both.crash()
+	shells[0].says("cat data? name?", "new new new new")
+}

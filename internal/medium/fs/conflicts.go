@@ -1,0 +1,363 @@
+package fs
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync/atomic"
+)
+
+// Several sessions without the lease can replay their journals after one crash, in any order, because
+// no journal needs a change that another client has built on (F11):
+//
+//   - While other clients are at work, a session's changes of names are durable before they are answered.
+//   - A client that changes an inode which is in a session's journal first makes it durable, and stores
+//     a conflict. The session then writes that inode through, and its replay leaves the inode out.
+//   - What a session reads of others' writes is durable before it is answered.
+
+const (
+	// maxConflicts bounds the inodes that a session writes through. Beyond it, it does so with all.
+	maxConflicts = 64
+	// allInodes stands for every inode in a writer's maps.
+	allInodes = 0
+	// journalRounds is after how many checkpoints a mount's journal no longer has a change. One may
+	// have begun before it, and only the start of the third proves that the second has arrived.
+	journalRounds = 2
+	// severalWriters is no client's number.
+	severalWriters = ^uint64(0)
+)
+
+// States of writer.company.
+const (
+	amongOthers = iota // changes of names are written through
+	joined             // the same, but earlier ones may not be durable yet
+	alone
+)
+
+// writer is what a session without the lease may have in its journal.
+type writer struct {
+	checkpointed atomic.Bool // its mount does keep a journal
+	company      atomic.Int32
+
+	// Guarded by recoveries.conflicts.
+	round     uint64            // checkpoints so far
+	changed   map[uint64]uint64 // inodes, and the round of their last change
+	conflicts map[uint64]*conflict
+}
+
+// conflict is an inode that a session writes through.
+type conflict struct {
+	round   uint64 // of the last change by another client
+	synced  bool   // the session's earlier changes are durable, so the index may have the conflict
+	durable bool   // it has
+}
+
+// sharesJournal reports whether the client's journal stays valid beside other writers.
+func (c *Client) sharesJournal() bool {
+	return c.session != nil && c.session.journal && !c.f.opts.ReadOnly && !c.HasLease()
+}
+
+// beginOn is begin for a change of the data or attributes of some inodes.
+func (c *Client) beginOn(inos ...uint64) error {
+	err := c.announce()
+	if err != nil {
+		return err
+	}
+	for i := 0; i < len(inos) && err == nil; i++ {
+		c.noteChange(inos[i])
+		err = c.resolveConflicts(inos[i], false)
+	}
+	if err == nil {
+		err = c.f.begin()
+	}
+	if err != nil {
+		c.changing.Add(-1)
+	}
+	return err
+}
+
+// noteChange remembers that the client's journal has an inode.
+func (c *Client) noteChange(ino uint64) {
+	if !c.sharesJournal() {
+		return
+	}
+	w, mu := &c.session.writer, &c.f.recoveries.conflicts
+	mu.Lock()
+	defer mu.Unlock()
+	if w.changed == nil || len(w.changed) > (journalRounds+1)*MaxJournal {
+		if w.changed != nil {
+			ino = allInodes
+		}
+		w.changed = map[uint64]uint64{}
+	}
+	w.changed[ino] = w.round
+}
+
+// resolveConflicts returns when no other session would replay a change of an inode; with own,
+// nor would the client's.
+func (c *Client) resolveConflicts(ino uint64, own bool) error {
+	for _, o := range c.f.clients.all() {
+		if o.id == c.id && !own || !o.sharesJournal() {
+			continue
+		}
+		for key, k := o.conflictOn(ino); k != nil; key, k = o.conflictOn(ino) {
+			if err := c.f.storeConflict(o, key, k); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// conflictOn notes that an inode is changed behind the session's journal. It returns the conflict and
+// its key if that has yet to be stored.
+func (c *Client) conflictOn(ino uint64) (uint64, *conflict) {
+	w, mu := &c.session.writer, &c.f.recoveries.conflicts
+	mu.Lock()
+	defer mu.Unlock()
+	_, one := w.changed[ino]
+	if _, all := w.changed[allInodes]; !one && !all {
+		return 0, nil
+	}
+	if w.conflicts[ino] == nil && len(w.conflicts) >= maxConflicts {
+		ino = allInodes
+	}
+	k := w.conflicts[ino]
+	if k == nil {
+		if k = new(conflict); w.conflicts == nil {
+			w.conflicts = map[uint64]*conflict{}
+		}
+		w.conflicts[ino] = k
+	}
+	if k.round = w.round; k.durable {
+		return 0, nil
+	}
+	return ino, k
+}
+
+// storeConflict makes an inode durable, and then a session's conflict on it.
+func (f *FS) storeConflict(c *Client, ino uint64, k *conflict) error {
+	if err := f.makeDurable(f.ctx, ino); err != nil {
+		return err
+	}
+	r := &f.recoveries
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.conflicts.Lock()
+	k.synced = true
+	r.conflicts.Unlock()
+	if slices.ContainsFunc(r.list, func(o *Client) bool { return o.id == c.id }) {
+		if err := f.storeRecoveries(nil); err != nil {
+			return err
+		}
+	}
+	r.conflicts.Lock()
+	defer r.conflicts.Unlock()
+	k.durable = true
+	return nil
+}
+
+// makeDurable syncs an inode, which may have been deleted, or allInodes.
+func (f *FS) makeDurable(ctx context.Context, ino uint64) error {
+	if ino == allInodes {
+		return f.Sync(ctx)
+	}
+	err := f.store(ctx, ino, f.fsync)
+	if err == ErrStale {
+		return f.syncNames()
+	}
+	return err
+}
+
+// syncNames makes all changes of names and attributes so far durable.
+func (f *FS) syncNames() error {
+	if err := f.enter(); err != nil {
+		return err
+	}
+	defer f.exit()
+	return f.index.sync()
+}
+
+// storedConflicts returns the conflicts that the index is to have.
+func (c *Client) storedConflicts() (inos []uint64) {
+	mu := &c.f.recoveries.conflicts
+	mu.Lock()
+	defer mu.Unlock()
+	for ino, k := range c.session.conflicts {
+		if k.synced {
+			inos = append(inos, ino)
+		}
+	}
+	slices.Sort(inos)
+	return inos
+}
+
+// WritesThrough reports whether all answered changes of an inode by this session are durable, and
+// must not be replayed.
+func (c *Client) WritesThrough(ino uint64) bool {
+	if !c.sharesJournal() || !c.session.checkpointed.Load() {
+		return false
+	}
+	w, mu := &c.session.writer, &c.f.recoveries.conflicts
+	mu.Lock()
+	defer mu.Unlock()
+	return w.conflicts[ino] != nil || w.conflicts[allInodes] != nil
+}
+
+// Exclude keeps the session from replaying its changes of an inode. It is for one that would come
+// out differently a second time, before that is committed.
+func (c *Client) Exclude(ino uint64) error {
+	if !c.sharesJournal() {
+		return c.revoke()
+	}
+	c.noteChange(ino)
+	return c.resolveConflicts(ino, true)
+}
+
+// Commit comes between a mount's change of an inode and its answer. It makes the change durable if
+// the journal could not repeat it.
+func (c *Client) Commit(ctx context.Context, ino uint64) error {
+	if !c.Shared() {
+		return nil
+	}
+	// Another session may have changed the inode since beginOn.
+	if err := c.resolveConflicts(ino, false); err != nil || !c.WritesThrough(ino) {
+		return err
+	}
+	return c.f.makeDurable(ctx, ino)
+}
+
+// CommitNames is Commit for a change of names.
+func (c *Client) CommitNames() error {
+	if !c.sharesJournal() || !c.session.checkpointed.Load() || c.session.company.Load() == alone {
+		return nil
+	}
+	if c.replaying() != nil && !c.hasReplayed() { // Recovered syncs them all at once
+		return nil
+	}
+	return c.f.syncNames()
+}
+
+// join tells a session that another client is about to change or lock something.
+func (c *Client) join() error {
+	company := &c.session.company
+	if company.Load() == amongOthers {
+		return nil
+	}
+	company.CompareAndSwap(alone, joined)
+	err := c.f.syncNames()
+	if err == nil {
+		company.CompareAndSwap(joined, amongOthers)
+	}
+	return err
+}
+
+// beginRound forgets what the session's journal no longer has, at the start of a checkpoint.
+func (c *Client) beginRound() error {
+	w, r := &c.session.writer, &c.f.recoveries
+	w.checkpointed.Store(true)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	over := func(_ uint64, k *conflict) bool { return k.round+journalRounds <= w.round }
+	ended := false
+	r.conflicts.Lock()
+	maps.DeleteFunc(w.changed, func(_, round uint64) bool { return round+journalRounds <= w.round })
+	for ino, k := range w.conflicts {
+		if over(ino, k) {
+			k.synced, k.durable, ended = false, false, true
+		}
+	}
+	r.conflicts.Unlock()
+	if ended && slices.Contains(r.list, c) { // it writes through until the index says otherwise
+		if err := c.f.storeRecoveries(nil); err != nil {
+			return err
+		}
+	}
+	r.conflicts.Lock()
+	defer r.conflicts.Unlock()
+	maps.DeleteFunc(w.conflicts, over)
+	return nil
+}
+
+// endRound counts a checkpoint. quiet says that no other client was at work since the previous one.
+func (c *Client) endRound(quiet bool) {
+	s, mu := c.session, &c.f.recoveries.conflicts
+	mu.Lock()
+	s.round++
+	mu.Unlock()
+	if quiet && s.company.CompareAndSwap(amongOthers, alone) && s.disturbed.Load() { // by one who has not seen that
+		s.company.CompareAndSwap(alone, joined)
+	}
+}
+
+// repeatRound keeps all that the session's journal has for as long as if it were new: its mount may
+// have missed the last checkpoint.
+func (c *Client) repeatRound() {
+	w, mu := &c.session.writer, &c.f.recoveries.conflicts
+	mu.Lock()
+	defer mu.Unlock()
+	for ino := range w.changed {
+		w.changed[ino] = w.round
+	}
+	for _, k := range w.conflicts {
+		k.round = w.round
+	}
+}
+
+// forgetJournal is for a session whose journal will not be replayed.
+func (c *Client) forgetJournal() {
+	w, mu := &c.session.writer, &c.f.recoveries.conflicts
+	w.checkpointed.Store(false)
+	mu.Lock()
+	defer mu.Unlock()
+	w.changed, w.conflicts = nil, nil
+}
+
+// noteSource prepares a copy from an inode, which a replay will read again.
+func (c *Client) noteSource(ctx context.Context, ino uint64) error {
+	if !c.sharesJournal() {
+		return nil
+	}
+	if err := c.beginOn(ino); err != nil {
+		return err
+	}
+	c.end()
+	in, err := c.f.get(ino)
+	if err != nil {
+		return err
+	}
+	defer c.f.put(in)
+	return c.commitRead(ctx, in)
+}
+
+// noteWriter records who has written to a locked inode.
+func (in *inode) noteWriter(c *Client) {
+	if in.writes++; in.writer == 0 {
+		in.writer = c.id
+	} else if in.writer != c.id {
+		in.writer = severalWriters
+	}
+}
+
+// commitRead makes durable what other clients have written to a pinned inode, if the reader would
+// outlive a crash that loses it.
+func (c *Client) commitRead(ctx context.Context, in *inode) error {
+	if !c.sharesJournal() || !c.session.checkpointed.Load() {
+		return nil
+	}
+	in.mu.Lock()
+	others, writes := in.writer != 0 && in.writer != c.id, in.writes
+	in.mu.Unlock()
+	if !others {
+		return nil
+	}
+	if err := c.f.makeDurable(ctx, in.ino); err != nil {
+		return err
+	}
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.writes == writes {
+		in.writer = 0
+	}
+	return nil
+}
