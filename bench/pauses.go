@@ -4,6 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -16,9 +20,9 @@ import (
 	"github.com/atollstore/atoll/internal/attach"
 )
 
-// pauseClient writes to a volume of its own, and keeps the longest wait.
+// pauseClient writes to a medium of its own, and keeps the longest wait.
 type pauseClient struct {
-	kind, volume string
+	kind, medium string
 	writes       atomic.Int64
 	longest      atomic.Int64
 	err          atomic.Pointer[error]
@@ -64,7 +68,7 @@ type pauseRun struct {
 	wg      sync.WaitGroup
 }
 
-// pauses measures how long writers wait while their volume's primary changes.
+// pauses measures how long writers wait while their medium's primary changes.
 func (b *versionsBench) pauses(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(b.rounds+1)*2*time.Minute)
 	defer cancel()
@@ -88,6 +92,9 @@ func (b *versionsBench) pausesOf(ctx context.Context, servers int, round func(*p
 	defer stop()
 	if err = r.addDevice(writing); err == nil && servers > 1 {
 		err = r.addPlain(writing)
+	}
+	if err == nil && os.Getuid() == 0 {
+		err = r.addMount(writing)
 	}
 	for i := 0; i < b.rounds && err == nil; i++ {
 		err = round(r, ctx)
@@ -113,11 +120,11 @@ func (r *pauseRun) join(ctx context.Context) error {
 }
 
 func (r *pauseRun) addDevice(ctx context.Context) error {
-	p, control := &pauseClient{kind: "device", volume: "device"}, r.servers[0].client
-	if err := r.servers[0].run(ctx, "volume", "create", p.volume, "64M"); err != nil {
+	p, control := &pauseClient{kind: "device", medium: "device"}, r.servers[0].client
+	if err := r.servers[0].run(ctx, "volume", "create", p.medium, "64M"); err != nil {
 		return err
 	}
-	described, err := control.Volumes.GetVolume(ctx, connect.NewRequest(&atollv1.GetVolumeRequest{Name: p.volume, Open: true}))
+	described, err := control.Volumes.GetVolume(ctx, connect.NewRequest(&atollv1.GetVolumeRequest{Name: p.medium, Open: true}))
 	if err != nil {
 		return err
 	}
@@ -134,8 +141,8 @@ func (r *pauseRun) addDevice(ctx context.Context) error {
 }
 
 func (r *pauseRun) addPlain(ctx context.Context) error {
-	p := &pauseClient{kind: "NBD client", volume: "plain"}
-	c, err := r.servers[0].create(ctx, p.volume, 64<<20, "")
+	p := &pauseClient{kind: "NBD client", medium: "plain"}
+	c, err := r.servers[0].create(ctx, p.medium, 64<<20, "")
 	if err != nil {
 		return err
 	}
@@ -143,6 +150,39 @@ func (r *pauseRun) addPlain(ctx context.Context) error {
 	r.wg.Go(func() {
 		defer c.Close()
 		p.run(ctx, func(block []byte, off int64) error { return c.WriteAt(ctx, block, off, false) }, func() error { return c.Flush(ctx) })
+	})
+	return nil
+}
+
+// addMount has a shell write to a file. A file of this process would hold up the start of a server.
+func (r *pauseRun) addMount(ctx context.Context) error {
+	const script = `exec 3>"$0/file"; while read -r n; do if [ $n = 0 ]; then sync "$0/file"; else printf %4096d $n >&3; fi; echo; done`
+	p, s, dir := &pauseClient{kind: "mount", medium: "files"}, r.servers[0], filepath.Join(r.dir, "pauses-mount")
+	if err := errors.Join(os.MkdirAll(dir, 0o700), s.run(ctx, "fs", "create", p.medium), s.run(ctx, "mount", p.medium, dir)); err != nil {
+		return err
+	}
+	unmount := func() {
+		if err := s.run(context.WithoutCancel(ctx), "umount", "--force", dir); err != nil {
+			r.tell("%v", err)
+		}
+	}
+	shell := exec.CommandContext(ctx, "sh", "-ec", script, dir)
+	in, ierr := shell.StdinPipe()
+	out, oerr := shell.StdoutPipe()
+	if err := errors.Join(ierr, oerr, shell.Start()); err != nil {
+		unmount()
+		return err
+	}
+	ask := func(n int) error {
+		_, werr := fmt.Fprintln(in, n)
+		_, rerr := io.ReadFull(out, make([]byte, 1))
+		return errors.Join(werr, rerr)
+	}
+	r.clients = append(r.clients, p)
+	r.wg.Go(func() {
+		p.run(ctx, func([]byte, int64) error { return ask(1) }, func() error { return ask(0) })
+		unmount()
+		_ = shell.Wait() // it is killed
 	})
 	return nil
 }
@@ -180,12 +220,12 @@ func (r *pauseRun) restart(ctx context.Context) error {
 	})
 }
 
-// failOver moves the volumes to the last server, and stops or kills that.
+// failOver moves the media to the last server, and stops or kills that.
 func (r *pauseRun) failOver(ctx context.Context) error {
 	primary := r.servers[len(r.servers)-1]
 	move := func() (time.Duration, error) {
 		for _, p := range r.clients {
-			if err := r.servers[0].run(ctx, "move", p.volume, "--to", primary.address()); err != nil {
+			if err := r.servers[0].run(ctx, "move", p.medium, "--to", primary.address(), "--force"); err != nil {
 				return 0, err
 			}
 		}

@@ -72,8 +72,8 @@ func TestMountsOutliveCrash(t *testing.T) {
 	s.atoll("fs", "check", "far")
 }
 
-// A program goes on when the primary dies and another server takes over, and when the server that
-// only relays its mount is killed.
+// Programs on two mounts go on when the primary dies and another server takes over, and when a server
+// that only relays a mount is killed.
 func TestMountOutlivesPrimary(t *testing.T) {
 	needRoot(t)
 	needResend(t)
@@ -85,12 +85,11 @@ func TestMountOutlivesPrimary(t *testing.T) {
 	first.atoll("fs", "create", "files")
 	first.atoll("move", "files", "--to", primary.api(), "--force")
 	mountAt(primary, "files", "idle")
-	dir := mountAt(relay, "files", "m")
-	r := startResident(t, dir, "remote")
+	all := []*resident{startResident(t, mountAt(relay, "files", "m"), "one"), startResident(t, mountAt(first, "files", "m"), "two")}
 	relay.kill()
 	relay.start()
-	allWork(t, "after a crash of the mount's server", r)
+	allWork(t, "after a crash of a mount's server", all...)
 	primary.kill()
-	allWork(t, "after the death of the primary", r)
+	allWork(t, "after the death of the primary", all...)
 	first.atoll("fs", "check", "files")
 }

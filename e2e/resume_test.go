@@ -147,6 +147,7 @@ func TestMountsOutliveRestart(t *testing.T) {
 	if all[0].ask() == "ok\n" {
 		t.Errorf("the program on %s has not noticed the crash", dir)
 	}
+	s.mountedAgain(dir)
 }
 
 // A program that has lost a lock in a crash stays fenced across a later restart.

@@ -86,8 +86,8 @@ func TestPlainUserMounts(t *testing.T) {
 	expect("mkdir n; atoll mount photos:/d n --server http://"+gateway.api()+login+"; echo 4 >n/b; chmod u+s n/b 2>/dev/null || cat m/d/b; atoll umount n", "4")
 	gateway.stop()
 
-	// A program with a file open for writing goes on after a restart. In a crash it may lose a lock,
-	// so it is fenced after that.
+	// A program with a file open for writing goes on after a restart and a crash. A restore ends the
+	// mount, so it may lose a lock, and is fenced after that.
 	expect("mkfifo opened restarted back result; touch fail", "")
 	holder := shell(t.Context(), "exec 3<>m/a; echo >opened; read x <restarted; cat <&3 >result; read x <back; if echo x >m/x; then echo wrote; else echo fenced; fi >result")
 	if err := holder.Start(); err != nil {
@@ -97,11 +97,15 @@ func TestPlainUserMounts(t *testing.T) {
 	expect("cat opened", "")
 	s.stop()
 	s.start()
+	if canRecover() {
+		expect("echo unsynced >m/late", "")
+		s.kill()
+		s.start()
+		expect("cat m/late", "unsynced")
+	}
 	expect("echo >restarted; cat result; sync m", "1 2")
-	s.kill()
-	expect("! touch m/lost 2>/dev/null", "")
-	s.start()
-	eventually(t, "the mount is back", func() bool { _, err := try("test -f m/a; echo 3 >>m/a"); return err == nil })
+	s.atoll("restore", "photos@one")
+	eventually(t, "the mount is back", func() bool { _, err := try("test ! -e fail; test -f m/a; echo 3 >>m/a"); return err == nil })
 	expect("echo >back; cat result; test ! -e fail", "fenced")
 	if err := holder.Wait(); err != nil {
 		t.Error(err)

@@ -88,9 +88,7 @@ func startRelay(conn net.Conn, dir string, o Options) (*Mount, error) {
 	}
 	m := newMount(dir, newDevice(fd, farMessage), o)
 	m.tune()
-	if o.Guest == nil && os.Getuid() == 0 { // only root can end a mount whose requests are not answered
-		m.journal = newJournal()
-	}
+	m.journal = newJournal()
 	m.relay(conn, &ticket{})
 	asked := make(chan struct{})
 	m.wg.Go(func() {

@@ -21,6 +21,7 @@ const (
 	maxGuestRequests = 64 // in progress; further ones wait
 	maxGuestWaiters  = 48 // of those, waiting for a lock
 	maxGuestLocks    = 1024
+	maxGuestHolds    = 1 << 18 // nodes that its kernel holds, for a recovery
 )
 
 // guestFS answers a guest. Every file appears as the guest's, so that its kernel allows what

@@ -29,7 +29,7 @@ const (
 	// noticeResend asks it to.
 	noticeResend = 7
 	// holdsAtOnce is how many nodes one message of a relay names.
-	holdsAtOnce = 16384
+	holdsAtOnce = 2048
 )
 
 // replayer takes a journal: a responder, or a connection to one.
@@ -153,6 +153,7 @@ type recovery struct {
 	client  fs.ClientOptions
 	changed map[fs.Change]bool // what the kernel is to ask for again
 	modes   map[uint64]uint32  // of the inodes that were replayed, as the crash has left them
+	entries int
 }
 
 // refusal makes the end of a session the end of its mount.
@@ -165,8 +166,12 @@ func refusal(err error) error {
 
 func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 	r, p, op := s.raw, slices.Clone(request), opcode(request) // the library changes it
-	if least := max(int(guestRequestSize(op)), requestHeader); len(p) < least || len(before) > 0 && len(before) < replyHeader {
+	if least := max(int(guestRequestSize(op)), requestHeader); len(p) < least || len(before) > 0 && len(before) < replyHeader ||
+		s.client.MaxLocks > 0 && hasExtensions(p) {
 		return nil, fmt.Errorf("request of %d bytes in a journal: %w", len(p), atoll.ErrInvalid)
+	}
+	if s.entries++; s.entries > fs.MaxJournal {
+		return nil, fmt.Errorf("journal of more than %d requests: %w", fs.MaxJournal, atoll.ErrInvalid)
 	}
 	kind := kindOf(op, p)
 	if kind == kindLocking {
@@ -360,8 +365,10 @@ func (c *remote) recover(p []byte) (err error) {
 	switch {
 	case err != nil:
 		return err
-	case m.Kind == kindHolds && len(c.holds) <= maxHolds:
-		maps.Copy(c.holds, m.Holds)
+	case m.Kind == kindHolds:
+		if maps.Copy(c.holds, m.Holds); len(c.holds) > maxHolds || c.guard != nil && len(c.holds) > maxGuestHolds {
+			return fmt.Errorf("its kernel has cached too many files: %w", ErrNotResumable)
+		}
 		return nil
 	case m.Kind != kindReplayed:
 		return fmt.Errorf("control message %q of a mount during its recovery: %w", m.Kind, atoll.ErrInvalid)

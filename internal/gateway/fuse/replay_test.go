@@ -46,10 +46,12 @@ func (l lossyConn) Write(p []byte) (int, error) {
 	return l.Conn.Write(p)
 }
 
-func newCrashing(t *testing.T, lease bool) *crashing { return newPrimary(t).mountCrashing(t, lease) }
+func newCrashing(t *testing.T, lease bool) *crashing {
+	return newPrimary(t).mountCrashing(t, lease, Options{})
+}
 
-func (p *primary) mountCrashing(t *testing.T, lease bool) *crashing {
-	c := &crashing{moving: p.mount(!lease, Options{}), t: t}
+func (p *primary) mountCrashing(t *testing.T, lease bool, o Options) *crashing {
+	c := &crashing{moving: p.mount(!lease, o), t: t}
 	if !c.journal.active() {
 		t.Skip("needs Linux 6.9")
 	}

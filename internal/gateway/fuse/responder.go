@@ -95,8 +95,13 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	defer close(attached)
 	client := fs.ClientOptions{
 		Hold: true, KeepAtime: o.Flags&syscall.MS_NOATIME != 0, Lock: l.lock, Demoted: r.demoted, MaxLocks: r.maxLocks,
-		Notify:  func(ch fs.Change) { <-attached; r.notify(ch) },
-		Session: &fs.SessionOptions{Owner: o.Owner, Place: o.Place, Pause: l.pause, Journal: o.Guest == nil, Disconnect: l.hangUp},
+		Notify: func(ch fs.Change) {
+			if t != nil || isClosed(attached) { // a new mount has no caches yet, and may wait for this change's replay
+				<-attached
+				r.notify(ch)
+			}
+		},
+		Session: &fs.SessionOptions{Owner: o.Owner, Place: o.Place, Pause: l.pause, Journal: true, Disconnect: l.hangUp},
 	}
 	if t == nil {
 		r.c = f.Attach(client)
@@ -105,7 +110,7 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 		s.cancel()
 		return nil, err
 	} else if t.Checkpoint != nil {
-		s.recovery = &recovery{s, client, map[fs.Change]bool{}, map[uint64]uint32{}}
+		s.recovery = &recovery{responder: s, client: client, changed: map[fs.Change]bool{}, modes: map[uint64]uint32{}}
 	}
 	if !r.asks {
 		r.valid = validity

@@ -62,6 +62,10 @@ func replySize(op uint32, p []byte) uint32 {
 	return 0
 }
 
+func hasExtensions(p []byte) bool {
+	return binary.NativeEndian.Uint16(p[unsafe.Offsetof(gofuse.InHeader{}.TotalExtlen):]) != 0
+}
+
 // screen stands between a guest and the FUSE library, which trusts the kernel: it allocates
 // what a request asks for, and starts a goroutine for each.
 type screen struct {
@@ -93,7 +97,7 @@ func (s *screen) admit(p []byte) (unix.Errno, error) {
 		return unix.ENOSYS, nil
 	case len(p) < int(least):
 		return bad("is too short")
-	case binary.NativeEndian.Uint16(p[unsafe.Offsetof(gofuse.InHeader{}.TotalExtlen):]) != 0:
+	case hasExtensions(p):
 		return bad("has extensions")
 	case replySize(op, p) > farWrite:
 		return bad("asks for too much")

@@ -192,7 +192,7 @@ func (c *remote) control(p []byte) error {
 	switch {
 	case err != nil:
 		return err
-	case m.Kind == kindResume && c.responder == nil && (c.guard == nil || !m.Ticket.Lease && m.Ticket.Checkpoint == nil):
+	case m.Kind == kindResume && c.responder == nil && (c.guard == nil || !m.Ticket.Lease):
 		return c.begin(m.Ticket.Init, m.Ticket)
 	case m.Kind == kindResume || c.responder == nil:
 		return fmt.Errorf("control message %q of a mount is not allowed here: %w", m.Kind, atoll.ErrInvalid)

@@ -12,16 +12,21 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"unsafe"
 
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
-// pair is two mounts without the lease.
+// pair is two mounts without the lease. The second is a plain user's.
 type pair [2]*crashing
 
 func newPair(t *testing.T) pair {
 	p := newPrimary(t)
-	return pair{p.mountCrashing(t, false), p.mountCrashing(t, false)}
+	return pair{p.mountCrashing(t, false, Options{}), p.mountCrashing(t, false, Options{Guest: &Guest{}, Owner: "alice"})}
 }
 
 // crash ends the primary in the middle of its work, and recovers both mounts at the next one.
@@ -157,4 +162,67 @@ func TestReplaysKeepOrder(t *testing.T) {
 	}
 	both.crash()
 	shells[0].says("cat data? name?", "new new new new")
+}
+
+// A plain user's journal gives no right that its requests would not have.
+func TestGuestJournalIsScreened(t *testing.T) {
+	for what, forge := range map[string]func(*ticket, []*entry){
+		"a set-ID file": func(_ *ticket, list []*entry) {
+			(*gofuse.CreateIn)(unsafe.Pointer(&list[0].request()[0])).Mode |= unix.S_ISUID
+		},
+		"a lock on a directory": func(t *ticket, _ []*entry) {
+			t.Checkpoint.Locks = []fs.InodeLock{{Ino: fs.Root, Lock: fs.Lock{Kind: fs.WriteLock}}}
+		},
+		"another user's session": nil,
+	} {
+		c := newPrimary(t).mountCrashing(t, false, Options{Guest: &Guest{}, Owner: "alice"})
+		c.stopCheckpoints()
+		c.stopCheckpoints = func() {}
+		startScript(t, c.Dir()).says(": >a", "")
+		c.disconnect()
+		c.p.crash()
+		if list, _ := c.paused.journal.plan(); forge != nil {
+			forge(c.paused.ticket, list)
+		} else {
+			c.o.Owner = "bob"
+		}
+		err := c.reconnect()
+		if errors.Is(err, atoll.ErrUnreachable) { // the refusal has come while it was sending
+			<-c.over
+			err = c.reconnect()
+		}
+		if !errors.Is(err, ErrNotResumable) {
+			t.Errorf("with %s the recovery returns %v", what, err)
+		}
+	}
+}
+
+// A new mount that waits for the lease does not hold up the replay that it waits for.
+func TestMountDuringRecovery(t *testing.T) {
+	c := newCrashing(t, false)
+	c.stopCheckpoints()
+	c.stopCheckpoints = func() {}
+	startScript(t, c.Dir()).says("echo late >a", "")
+	c.disconnect()
+	c.p.crash()
+	o := Options{}
+	o.defaults("")
+	s, err := newResponder(c.p.f, o, link{}, c.paused.ticket)
+	no(t, err)
+	defer s.end()
+	_, err = s.negotiate(c.paused.ticket.Init)
+	no(t, err)
+	mounted := make(chan *responder, 1)
+	go func() {
+		next, _ := newResponder(c.p.f, o, link{}, nil) // only a ticket can be refused
+		mounted <- next
+	}()
+	time.Sleep(50 * time.Millisecond) // if it is not waiting by then, less is tested
+	_, err = c.paused.journal.replay(s.recovery, nil)
+	no(t, err)
+	next := <-mounted
+	defer next.end()
+	if a, err := next.raw.c.Lookup(fs.Root, "a"); err != nil || a.Size != 5 || next.raw.asks {
+		t.Errorf("the new mount finds %+v, %v, and has no lease: %v", a, err, next.raw.asks)
+	}
 }

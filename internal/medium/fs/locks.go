@@ -69,7 +69,9 @@ func (c *Client) Lock(ctx context.Context, ino uint64, l Lock, wait <-chan struc
 		return ErrInvalid
 	}
 	if p := c.replaying(); p != nil {
-		p.locks.put(ino, heldLock{LockHolder{c, l.Owner, l.Flock}, l})
+		if c.o.MaxLocks == 0 || len(c.heldLocks(&p.locks)) <= 2*c.o.MaxLocks { // else checkLocks refuses them
+			p.locks.put(ino, heldLock{LockHolder{c, l.Owner, l.Flock}, l})
+		}
 		return nil
 	}
 	for { // who waits keeps nobody from closing the file system

@@ -27,6 +27,8 @@ const (
 	recoveryPoll = 10 * time.Millisecond
 	// maxCheckpointLocks bounds the locks of a session that can be recovered.
 	maxCheckpointLocks = 4096
+	// maxOwnerRecoveries bounds the sessions of one owner that can be.
+	maxOwnerRecoveries = 2 * maxOwnerParked
 )
 
 // errRevoked says that a journal cannot be replayed.
@@ -290,6 +292,10 @@ func (c *Client) register(renew bool) (token uint64, err error) {
 		return 0, err
 	}
 	if !listed {
+		others := slices.DeleteFunc(slices.Clone(r.list), func(o *Client) bool { return o.session.owner != s.owner })
+		if s.owner != "" && len(others) >= maxOwnerRecoveries {
+			return 0, fmt.Errorf("%d mounts of this user can be recovered already: %w", len(others), atoll.ErrBusy)
+		}
 		r.list = append(r.list, c)
 	}
 	if renew {
@@ -425,7 +431,7 @@ func (f *FS) claimCrashed(id uint64, o ClientOptions, p *replay) (*Client, error
 	s.disconnect = o.Session.Disconnect
 	s.crashed.Store(time.Now().UnixNano())
 	s.replay.Store(p)
-	c.o.Demoted = nil
+	c.o.Demoted, c.o.MaxLocks = nil, o.MaxLocks
 	return c, nil
 }
 
@@ -514,6 +520,9 @@ func (c *Client) Recovered(ctx context.Context, holds map[uint64]uint64, o Clien
 		return err
 	}
 	defer f.exit()
+	if err := c.checkLocks(p, o.MaxLocks); err != nil {
+		return err
+	}
 	if err := c.adopt(p, o, recall); err != nil {
 		return err
 	}
@@ -532,6 +541,23 @@ func (c *Client) Recovered(ctx context.Context, holds map[uint64]uint64, o Clien
 		}
 	}
 	return c.releaseUnknown()
+}
+
+// checkLocks refuses the locks of a client that is not trusted, if it could not have taken them.
+func (c *Client) checkLocks(p *replay, most int) error {
+	if most == 0 {
+		return nil
+	}
+	locks := c.heldLocks(&p.locks)
+	if len(locks) > 2*most { // see lockTable.allows
+		return fmt.Errorf("it has %d locks: %w", len(locks), ErrNoSession)
+	}
+	for _, l := range locks {
+		if a, err := c.attr(l.Ino); err != nil || a.Mode&typeMask != modeReg || l.From < 0 || l.To < l.From || l.Kind > WriteLock {
+			return fmt.Errorf("its lock on inode %d is not valid: %w", l.Ino, ErrNoSession)
+		}
+	}
+	return nil
 }
 
 // adopt gives a recovered session its locks and callbacks.

@@ -312,7 +312,7 @@ func (f *FS) loadSessions() (temps []uint64, err error) {
 }
 
 func (f *FS) restoreSession(stored storedSession) {
-	c := f.Attach(ClientOptions{Hold: true, Session: &SessionOptions{Owner: stored.owner, Place: stored.place, Journal: stored.owner == ""}})
+	c := f.Attach(ClientOptions{Hold: true, Session: &SessionOptions{Owner: stored.owner, Place: stored.place, Journal: true}})
 	c.id, c.session.parked, c.session.unlocks = stored.id, time.Unix(stored.parked, 0), stored.unlocks
 	if stored.shared {
 		c.shared.Store(true)
