@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -8,7 +9,6 @@ import (
 	"math"
 	"net"
 	"slices"
-	"strings"
 	"unsafe"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -188,7 +188,10 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 	case op == opCopyRange && r.c.WritesThrough(r.node(nodeID(p))):
 		return nil, fmt.Errorf("another client has used the source of a copy: %w", ErrNotResumable)
 	}
-	applied := r.c.Applied(id)
+	result, applied := r.c.Applied(id)
+	if op == opWrite || overwrites(p) { // the mark does not say that the file has the data
+		applied = applied && !answered && (r.c.Intact() || r.c.WritesThrough(node))
+	}
 	succeeded := applied || answered
 	var ino uint64
 	for node := range nodesOf(op, before) {
@@ -200,8 +203,8 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 		(*gofuse.CopyFileRangeIn)(unsafe.Pointer(&p[0])).Len = uint64(binary.NativeEndian.Uint32(before[replyHeader:]))
 	}
 	if op == opRename2 && binary.NativeEndian.Uint32(p[requestHeader+8:])&unix.RENAME_WHITEOUT != 0 { // that gets a new number
-		name, _, _ := strings.Cut(string(p[requestHeader+16:]), "\x00")
-		s.changed[fs.Change{Parent: node, Name: name}] = true
+		name, _, _ := bytes.Cut(p[requestHeader+16:], []byte{0})
+		s.changed[fs.Change{Parent: node, Name: string(name[:min(len(name), fs.MaxName)])}] = true
 	}
 	if _, known := s.modes[node]; !known && kind == kindChanging {
 		a, _ := r.c.Attr(node) // an error comes again below
@@ -213,6 +216,8 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 	var doubt bool
 	err = r.c.Replay(ino, func() {
 		switch {
+		case applied && (op == opWrite || op == opCopyRange):
+			answer = s.written(p, uint32(result))
 		case op == opWrite && !answered && r.asks:
 			answer = s.completeWrite(p, id)
 		case applied && op == opSetAttr:
@@ -265,10 +270,18 @@ func (s *recovery) completeWrite(p []byte, id uint64) []byte {
 	if !r.c.Appended(id) {
 		return s.run(p)
 	}
-	if r.c.Exclude(r.node(in.NodeId)) != nil || s.commit(p) != nil { // it may be at another offset
+	if r.c.Exclude(r.node(in.NodeId)) != nil { // it may be at another offset
 		return replyTo(requestID(p), unix.EIO, nil)
 	}
-	return replyTo(requestID(p), 0, binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint32(nil, in.Size), 0))
+	return s.written(p, in.Size)
+}
+
+// written answers a request that has written n bytes before the crash.
+func (s *recovery) written(p []byte, n uint32) []byte {
+	if s.commit(p) != nil {
+		return replyTo(requestID(p), unix.EIO, nil)
+	}
+	return replyTo(requestID(p), 0, binary.NativeEndian.AppendUint32(binary.NativeEndian.AppendUint32(nil, n), 0))
 }
 
 // pinAppend makes an append a write at the offset that the kernel has named. An answered one was made

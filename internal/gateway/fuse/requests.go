@@ -67,6 +67,12 @@ func kindOf(op uint32, p []byte) requestKind {
 	return kindOther
 }
 
+// overwrites reports whether a request changes a file's data at a given offset.
+func overwrites(p []byte) bool {
+	op := opcode(p)
+	return op == opFallocate || op == opCopyRange || op == opWrite && !appends((*gofuse.WriteIn)(unsafe.Pointer(&p[0])))
+}
+
 func nodeID(p []byte) uint64 { return binary.NativeEndian.Uint64(p[16:]) }
 
 // changedNode returns the node that a request changes: for most, the one that it is sent to.

@@ -238,7 +238,18 @@ func (s *responder) answer(p, head, data []byte) {
 // execute has the library run a request, and commits what that has changed.
 func (s *responder) execute(p, head, data []byte) (int, gofuse.Status) {
 	n, st := s.library.HandleRequest([][]byte{p}, [][]byte{head, data})
-	if st.Ok() && n >= replyHeader && replyError(head) == 0 && s.commit(p) != nil {
+	if !st.Ok() || n < replyHeader || replyError(head) != 0 {
+		return n, st
+	}
+	err := s.commit(p)
+	if err == nil && s.raw.asks && overwrites(p) {
+		var written uint64
+		if opcode(p) != opFallocate {
+			written = uint64(binary.NativeEndian.Uint32(head[replyHeader:]))
+		}
+		err = s.raw.c.For(requestID(p) &^ resentBit).MarkDone(written)
+	}
+	if err != nil {
 		return 0, gofuse.EIO // its outcome is not known
 	}
 	return n, st

@@ -156,19 +156,63 @@ func TestReplaysKeepOrder(t *testing.T) {
 		c.stopCheckpoints = func() {}
 		shells[i] = startScript(t, c.Dir())
 	}
-	for i, s := range shells { // so that either order of the replays would be wrong for one file
-		s.says(fmt.Sprintf("echo old >data%d; echo old >a; mv a name%[1]d", i), "")
-		shells[1-i].says(fmt.Sprintf("echo new 1<>data%d; echo new >a; mv a name%[1]d", i), "")
+	for _, change := range []string{"echo %s 1<>data%d", "ln -sfT %s name%d"} {
+		for i, s := range shells { // so that either order of the replays would be wrong for one file
+			s.says(fmt.Sprintf(change, "old", i), "")
+			shells[1-i].says(fmt.Sprintf(change, "new", i), "")
+		}
 	}
 	both.crash()
-	shells[0].says("cat data? name?", "new new new new")
+	shells[0].says("cat data?; readlink name?", "new new new new")
+}
+
+// A change whose answer was lost is not made again over another client's later one.
+func TestUnansweredOverwrites(t *testing.T) {
+	for _, crash := range []bool{false, true} {
+		for _, line := range []string{"echo mine 1<>file", "fallocate -p -l 4 file", "truncate -s 2 file"} {
+			c := newCrashing(t, false)
+			s := startScript(t, c.Dir())
+			s.says("echo none >file", "")
+			c.losing.Store(true)
+			s.begin(line)
+			c.awaitLoss()
+			other := c.p.f.Attach(fs.ClientOptions{})
+			file, err := other.Lookup(fs.Root, "file")
+			no(t, errors.Join(err, other.Write(t.Context(), file.Ino, []byte("their"), 0, false), other.Fsync(t.Context(), file.Ino)))
+			if crash {
+				c.p.crash()
+			}
+			no(t, c.reconnect())
+			s.expect("")
+			s.says("cat file", "their")
+		}
+	}
+}
+
+// A mount that has no other client beside it still syncs what it will not replay.
+func TestAppendAfterLostAnswer(t *testing.T) {
+	c := newCrashing(t, false)
+	s := startScript(t, c.Dir())
+	s.says(": >log", "")
+	c.losing.Store(true)
+	s.begin("echo one >>log")
+	c.awaitLoss()
+	no(t, c.reconnect())
+	s.expect("")
+	s.says("echo two >>log", "")
+	c.disconnect()
+	c.p.crash()
+	no(t, c.reconnect())
+	s.says("cat log", "one two")
 }
 
 // A plain user's journal gives no right that its requests would not have.
 func TestGuestJournalIsScreened(t *testing.T) {
 	for what, forge := range map[string]func(*ticket, []*entry){
 		"a set-ID file": func(_ *ticket, list []*entry) {
-			(*gofuse.CreateIn)(unsafe.Pointer(&list[0].request()[0])).Mode |= unix.S_ISUID
+			p := list[0].request()
+			in := (*gofuse.CreateIn)(unsafe.Pointer(&p[0]))
+			in.Mode, in.Unique, p[len(p)-2] = in.Mode|unix.S_ISUID, in.Unique+1000, 'b' // the true one may be durable
 		},
 		"a lock on a directory": func(t *ticket, _ []*entry) {
 			t.Checkpoint.Locks = []fs.InodeLock{{Ino: fs.Root, Lock: fs.Lock{Kind: fs.WriteLock}}}

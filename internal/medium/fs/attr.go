@@ -94,6 +94,7 @@ func (c *Client) SetAttr(ctx context.Context, ino uint64, s Set) (Attr, error) {
 		if s.Size != in.size {
 			in.touch(true, true)
 		}
+		in.noteWriter(c)
 		if err := f.resize(ctx, in, s.Size); err != nil {
 			return Attr{}, err
 		}

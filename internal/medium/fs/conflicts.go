@@ -13,7 +13,7 @@ import (
 //   - While other clients are at work, a session's changes of names are durable before they are answered.
 //   - A client that changes an inode which is in a session's journal first makes it durable, and stores
 //     a conflict. The session then writes that inode through, and its replay leaves the inode out.
-//   - What a session reads of others' writes is durable before it is answered.
+//   - What a session reads or changes of others' files is durable first.
 
 const (
 	// maxConflicts bounds the inodes that a session writes through. Beyond it, it does so with all.
@@ -65,7 +65,9 @@ func (c *Client) beginOn(inos ...uint64) error {
 	}
 	for i := 0; i < len(inos) && err == nil; i++ {
 		c.noteChange(inos[i])
-		err = c.resolveConflicts(inos[i], false)
+		if err = c.resolveConflicts(inos[i], false); err == nil {
+			err = c.dependOn(inos[i])
+		}
 	}
 	if err == nil {
 		err = c.f.begin()
@@ -217,9 +219,6 @@ func (c *Client) Exclude(ino uint64) error {
 // Commit comes between a mount's change of an inode and its answer. It makes the change durable if
 // the journal could not repeat it.
 func (c *Client) Commit(ctx context.Context, ino uint64) error {
-	if !c.Shared() {
-		return nil
-	}
 	// Another session may have changed the inode since beginOn.
 	if err := c.resolveConflicts(ino, false); err != nil || !c.WritesThrough(ino) {
 		return err
@@ -232,7 +231,7 @@ func (c *Client) CommitNames() error {
 	if !c.sharesJournal() || !c.session.checkpointed.Load() || c.session.company.Load() == alone {
 		return nil
 	}
-	if c.replaying() != nil && !c.hasReplayed() { // Recovered syncs them all at once
+	if c.repeating() { // Recovered syncs them all at once
 		return nil
 	}
 	return c.f.syncNames()
@@ -314,23 +313,35 @@ func (c *Client) forgetJournal() {
 }
 
 // noteSource prepares a copy from an inode, which a replay will read again.
-func (c *Client) noteSource(ctx context.Context, ino uint64) error {
+func (c *Client) noteSource(ino uint64) error {
 	if !c.sharesJournal() {
 		return nil
 	}
-	if err := c.beginOn(ino); err != nil {
+	err := c.beginOn(ino)
+	if err == nil {
+		c.end()
+	}
+	return err
+}
+
+// dependOn is commitRead for an inode that the client's journal is about to need.
+func (c *Client) dependOn(ino uint64) error {
+	if !c.sharesJournal() || !c.Shared() {
+		return nil
+	}
+	if err := c.f.enter(); err != nil {
 		return err
 	}
-	c.end()
+	defer c.f.exit()
 	in, err := c.f.get(ino)
 	if err != nil {
 		return err
 	}
 	defer c.f.put(in)
-	return c.commitRead(ctx, in)
+	return c.commitRead(c.f.ctx, in)
 }
 
-// noteWriter records who has written to a locked inode.
+// noteWriter records who has made or written a locked inode.
 func (in *inode) noteWriter(c *Client) {
 	if in.writes++; in.writer == 0 {
 		in.writer = c.id

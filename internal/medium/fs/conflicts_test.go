@@ -133,3 +133,27 @@ func TestLateSessionReplaysNothing(t *testing.T) {
 		t.Errorf("the replay returns %v", err)
 	}
 }
+
+// A session does not write into a file whose creation a crash can lose.
+func TestWritesDependOnNames(t *testing.T) {
+	r := newReopened(t)
+	c, _, _ := sharer(t, r)
+	b, err := r.Attach(ClientOptions{}).Make(Root, "b", Make{})
+	no(t, errors.Join(err, c.Write(t.Context(), b.Ino, []byte("x"), 0, false)))
+	r.crash(Options{Medium: 7, Epoch: 2})
+	_, err = r.Attach(ClientOptions{}).Lookup(Root, "b")
+	no(t, err)
+}
+
+// Trying again and again does not keep others waiting for ever.
+func TestGraceIsNotRenewed(t *testing.T) {
+	r := newReopened(t)
+	c, _, at := sharer(t, r)
+	c.Abandon()
+	c.session.lostAt.Add(-int64(2 * totalGrace))
+	c, err := r.Recover(at, journalOptions())
+	no(t, err)
+	if c.Abandon(); c.inGrace() {
+		t.Error("the grace period has begun again")
+	}
+}

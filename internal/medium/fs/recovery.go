@@ -23,6 +23,8 @@ const (
 	recoveryGrace = 3 * time.Second
 	// replayGrace is how long each step of its recovery may.
 	replayGrace = 10 * time.Second
+	// totalGrace is how long all steps and tries together may.
+	totalGrace = 30 * time.Second
 	// recoveryPoll is how often one who waits for it looks.
 	recoveryPoll = 10 * time.Millisecond
 	// maxCheckpointLocks bounds the locks of a session that can be recovered.
@@ -54,6 +56,7 @@ type recoverable struct {
 	marks      atomic.Uint64 // requests that were marked as applied
 	holdsAll   atomic.Bool   // the primary has crashed: its holds and locks are not known
 	crashed    atomic.Int64  // when it crashed or last replayed something (Unix nanoseconds); else 0
+	lostAt     atomic.Int64  // when it crashed first, if it has not been recovered since
 	replay     atomic.Pointer[replay]
 	disconnect func() // guarded by recoveries.mu; nil while nobody serves it
 }
@@ -180,8 +183,12 @@ func (c *Client) inGrace() bool {
 	if s.replay.Load() != nil {
 		grace = replayGrace
 	}
-	return crashed != 0 && s.token.Load() != 0 && time.Since(time.Unix(0, crashed)).Abs() <= grace && c.f.open.Err() == nil
+	return crashed != 0 && s.token.Load() != 0 && c.f.open.Err() == nil &&
+		time.Since(time.Unix(0, crashed)).Abs() <= grace && time.Since(time.Unix(0, s.lostAt.Load())).Abs() <= totalGrace
 }
+
+// repeating reports whether the client is replaying requests that had an answer.
+func (c *Client) repeating() bool { return c.replaying() != nil && !c.hasReplayed() }
 
 func (c *Client) hasReplayed() bool {
 	p := c.replaying()
@@ -344,6 +351,7 @@ func (c *Client) Abandon() {
 	listed := slices.Contains(r.list, c)
 	if s.disconnect = nil; listed {
 		s.replay.Store(nil)
+		s.lostAt.CompareAndSwap(0, time.Now().UnixNano())
 		s.crashed.Store(time.Now().UnixNano())
 		c.repeatRound()
 	}
@@ -452,10 +460,11 @@ func (c *Client) Diverged() bool { return c.session.diverged.Load() }
 // server or its connection has failed.
 func (c *Client) Intact() bool { return !c.session.holdsAll.Load() }
 
-// Applied reports whether the index has the change of a request (see For), during a recovery.
-func (c *Client) Applied(request uint64) bool {
-	_, ok := c.replaying().applied[request]
-	return ok
+// Applied reports whether the index has the change of a request (see For) or its MarkDone, during a
+// recovery, and with which result.
+func (c *Client) Applied(request uint64) (result uint64, ok bool) {
+	result, ok = c.replaying().applied[request]
+	return result, ok
 }
 
 // Appended is Applied for an append.
@@ -534,6 +543,7 @@ func (c *Client) Recovered(ctx context.Context, holds map[uint64]uint64, o Clien
 		shard.Unlock()
 	}
 	s.crashed.Store(0)
+	s.lostAt.Store(0)
 	s.replay.Store(nil)
 	for _, h := range before {
 		if holds[h.ino] == 0 {

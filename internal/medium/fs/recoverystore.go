@@ -175,7 +175,8 @@ func (f *FS) loadRecoveries() error {
 			s.conflicts[ino] = &conflict{synced: true, durable: true}
 		}
 		s.holdsAll.Store(true)
-		s.crashed.Store(time.Now().UnixNano())
+		s.lostAt.Store(time.Now().UnixNano())
+		s.crashed.Store(s.lostAt.Load())
 		if stored.lease {
 			f.clients.lessee.Store(c)
 		}
@@ -197,6 +198,21 @@ func (c *Client) putMark(b *batch, facts ...uint64) {
 	k := key2(keyRecovery, c.id, n%MaxJournal)
 	var room [4 * binary.MaxVarintLen64]byte
 	b.set(k.two(), appendVarints(appendVarints(room[:0], n, c.request), facts...))
+}
+
+// MarkDone notes the result of the client's request, which has changed a file's data and was committed.
+// That change is durable with the mark only if the session writes the file through.
+func (c *Client) MarkDone(result uint64) error {
+	if !c.sharesJournal() || !c.session.checkpointed.Load() || c.repeating() {
+		return nil
+	}
+	if err := c.f.begin(); err != nil {
+		return err
+	}
+	defer c.f.end()
+	b := c.f.index.batch()
+	c.mark(b, result)
+	return b.commit()
 }
 
 // markAppend notes where the append of the client's request has ended. The inode is still locked, so

@@ -359,7 +359,7 @@ func (f *FS) expireSessions(now time.Time) {
 		return age > 2*MaxPause || s.wanted && min(age, now.Sub(f.opened)) > lockGrace || s.overflow.Load()
 	})
 	f.dropCrashed(func(c *Client) bool {
-		age := now.Sub(time.Unix(0, c.session.crashed.Load())).Abs()
+		age := now.Sub(time.Unix(0, c.session.lostAt.Load())).Abs()
 		// Programs on the mount with the lease do not tell when they wait for a lock.
 		return age > MaxPause || age > lockGrace && f.clients.lessee.Load() != nil && len(c.Locked()) > 0
 	})

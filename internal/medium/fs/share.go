@@ -154,7 +154,7 @@ func (c *Client) Copy(ctx context.Context, from uint64, off int64, to uint64, ds
 	if a.Mode&typeMask == modeReg { // a copy within a file may make it longer
 		n = max(min(n, a.Size-off), 0)
 	}
-	if err := c.noteSource(ctx, from); err != nil {
+	if err := c.noteSource(from); err != nil {
 		return 0, err
 	}
 	buf := host.Alloc(1 << 20)
@@ -240,6 +240,7 @@ func (c *Client) refer(ctx context.Context, from uint64, off int64, to uint64, d
 	if off+n == a.rec.size && off+n == a.size && dst+n >= b.size { // no bytes of b behind it
 		pages = (n + pageSize - 1) / pageSize
 	}
+	b.noteWriter(c)
 	done, err := f.link(ctx, a, off/pageSize, b, dst/pageSize, pages, min(n, pages*pageSize))
 	if done > 0 && err == nil {
 		c.tell(Change{Ino: to, Data: true, Off: dst, Len: done})

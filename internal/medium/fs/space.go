@@ -48,6 +48,7 @@ func (c *Client) Allocate(ctx context.Context, ino uint64, mode uint32, off, n i
 	if in.dead {
 		return ErrStale
 	}
+	in.noteWriter(c)
 	if err := f.forbidIf(in, mode&^KeepSize == 0); err != nil {
 		return err
 	}

@@ -287,7 +287,9 @@ func (c *Client) born(b *batch, dir *inode, m Make) (*inode, error) {
 		return nil, err
 	}
 	c.mark(b, ino)
-	return c.f.born(b, dir, ino, m)
+	in, err := c.f.born(b, dir, ino, m)
+	in.noteWriter(c)
+	return in, err
 }
 
 // born returns a new inode for a directory that is locked.
