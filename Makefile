@@ -52,7 +52,8 @@ chaos: packages   ## break a cluster in network namespaces for CHAOS_TIME (needs
 	CHAOS_TIME=$(CHAOS_TIME) $(GO) test -count=1 -timeout 0 -v -run TestLong ./e2e/chaos
 
 chaos-devices: packages ## the same for ext4 and XFS on attached volumes and PostgreSQL on a mount, with restarts, kills and moves
-	CHAOS_DEVICES=$(CHAOS_TIME) $(GO) test -count=1 -timeout 0 -v -run 'TestDevices|TestMountedPostgres' ./e2e/chaos
+	CHAOS_DEVICES=$(CHAOS_TIME) $(GO) test -count=1 -timeout 0 -v -run TestDevices ./e2e/chaos
+	CHAOS_DEVICES=$(CHAOS_TIME) $(GO) test -count=1 -timeout 0 -v -run TestMountedPostgres ./e2e/chaos
 
 suites: build     ## pjdfstest, xfstests, LTP, PostgreSQL and a build by Go on a mount, from the folder ATOLL_SUITES (needs root)
 	@bash scripts/suites.sh

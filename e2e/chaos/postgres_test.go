@@ -24,7 +24,8 @@ type postgresDrill struct {
 }
 
 // CHAOS_DEVICES=1h also runs pgbench through kills, restarts and moves for that long. It must see no
-// error, and every transaction that it has counted must be there. The kills need Linux 6.9.
+// error, and every transaction that it has counted must be there. Two other programs share a file
+// system meanwhile. The kills need Linux 6.9.
 func TestMountedPostgres(t *testing.T) {
 	if os.Getenv("CHAOS_DEVICES") == "" {
 		t.Skip("CHAOS_DEVICES does not say for how long")
@@ -46,6 +47,7 @@ func TestMountedPostgres(t *testing.T) {
 	d.must("initdb -A trust --no-sync -k -D . >/dev/null; " + start + "; pgbench -iq postgres 2>&1")
 	defer func() { _, _ = d.postgres("pg_ctl -m immediate -D . stop") }() // only after a failure does it run
 
+	finishSharers := d.startSharers(d.Servers[2], d.at)
 	var report string
 	ended := make(chan error, 1)
 	go func() {
@@ -56,6 +58,7 @@ func TestMountedPostgres(t *testing.T) {
 	for end := time.Now().Add(limit); time.Now().Before(end); {
 		d.round()
 	}
+	finishSharers()
 	d.must("touch /tmp/enough")
 	must(t, <-ended)
 	counted := 0
@@ -118,7 +121,10 @@ func (d *postgresDrill) round() {
 	other := d.Servers[0]
 	start := func(s *Server) { must(d.t, s.Start(d.t.Context())) }
 	moveTo := func(s *Server) {
-		d.through("a move to "+s.Name, func() { d.atoll("move", "pg", "--to", s.API(), "--force") })
+		d.through("a move to "+s.Name, func() {
+			d.atoll("move", "pg", "--to", s.API(), "--force")
+			d.atoll("move", sharedFiles, "--to", s.API(), "--force")
+		})
 	}
 	moveTo(d.at)
 	d.through("the death of the mount's server, which is the primary", func() { d.at.Kill(); start(d.at) })
@@ -126,7 +132,13 @@ func (d *postgresDrill) round() {
 	moveTo(other)
 	d.through("the death of the mount's server", func() { d.at.Kill(); start(d.at) })
 	moveTo(other)
-	d.through("the primary's death", func() { other.Kill(); start(other) })
+	d.through("the primary's death and return", func() { other.Kill(); start(other) })
+	moveTo(other)
+	d.through("a takeover", func() {
+		other.Kill()
+		d.must("sync .")
+		start(other)
+	})
 }
 
 // through runs a fault, and waits until the mount is served, pgbench goes on and the cluster is healthy.
