@@ -160,7 +160,7 @@ func (s *stored) verify(when string) {
 
 // A data directory that the released program left by SIGKILL opens whole, with
 // every kind of medium, versions, clones, erasure coding, the trash and users.
-// While the format level is the same, the released program can have it back.
+// Once the format level has risen, the released program refuses it and does no harm.
 func TestReleasedData(t *testing.T) {
 	t.Parallel()
 	need(t, "redis-cli", "git")
@@ -191,11 +191,14 @@ func TestReleasedData(t *testing.T) {
 	s.start()
 	s.verify("after a crash of this program")
 
-	// The released command line with this server, and then the other way round.
-	s.program = released
+	eventually(t, "the format level rises", func() bool { return s.redis("HSETEX timed EXAT 9999999999 FIELDS 1 f v") == "1" })
+	s.replies["HEXPIRETIME timed FIELDS 1 f"] = "9999999999"
+
+	s.program = released // its command line, with this server
 	s.change(3)
 	s.kill()
-	s.start()
+	s.refusesFormatLevel()
 	s.program = atollPath
-	s.verify("after going back")
+	s.start()
+	s.verify("after the released program's attempt")
 }

@@ -17,7 +17,11 @@ import (
 //
 //	1  the first
 //	2  file systems of format 2, long strings of databases in pieces
-const Level = 2
+//	3  hash fields that expire: databases of format 5
+const Level = 3
+
+// LevelFieldExpiry is the level from which hash fields can expire.
+const LevelFieldExpiry = 3
 
 // LevelFor returns the level that the cluster can have now: the newest that every server
 // that runs knows, if none can be away, else what it has. Nodes that are down, of servers

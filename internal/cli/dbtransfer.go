@@ -76,7 +76,7 @@ one of Redis's numbered databases, and all functions.`,
 	}
 	cmd.Flags().Int64Var(&q.Number, "db", 0, "number of the Redis database to import (default: the only one that has data)")
 	cmd.Flags().BoolVar(&q.Overwrite, "overwrite", false, "replace the keys and functions of a database that is not empty")
-	cmd.Flags().BoolVar(&q.Lossy, "lossy", false, "import hash fields without their expiry, and streams without their XADD IDMP ids")
+	cmd.Flags().BoolVar(&q.Lossy, "lossy", false, "import streams without their XADD IDMP ids")
 	return cmd
 }
 
@@ -270,7 +270,9 @@ func (a *App) dbExport() *cobra.Command {
 		Long: `Export a database, or a version of one, with its functions to an RDB file that
 Redis 7.0 or later and Valkey load. The export is a point-in-time snapshot, even
 while the database is in use. The file must not exist. It is on stable storage
-when export returns, and is removed if export fails.`,
+when export returns, and is removed if export fails.
+
+If hash fields expire, the file needs Redis 7.4, or with --valkey Valkey 9.`,
 		Example: "  atoll db export db0 dump.rdb\n  atoll db export todo@monday - | zstd > monday.rdb.zst",
 		Args:    exactArgs(2, "a name and a file (or -)"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -293,6 +295,7 @@ when export returns, and is removed if export fails.`,
 		},
 	}
 	cmd.Flags().Int64Var(&q.Number, "db", 0, "number of the Redis database that the keys get in the file")
+	cmd.Flags().BoolVar(&q.Valkey, "valkey", false, "write the expiry of hash fields for Valkey instead of Redis")
 	return cmd
 }
 
@@ -326,9 +329,6 @@ func (a *App) showDBTransfer(res dbTransferResult, verb string) error {
 	}
 	for _, n := range res.SkippedDatabases {
 		fmt.Fprintf(a.Out, "left out: database %d; import it with --db %[1]d\n", n)
-	}
-	if res.LostFieldExpiries > 0 {
-		fmt.Fprintf(a.Out, "left out: the expiry of %s\n", count(int(res.LostFieldExpiries), "hash field"))
 	}
 	if res.LostIdempotenceIDs > 0 {
 		fmt.Fprintf(a.Out, "left out: %s of XADD IDMP\n", count(int(res.LostIdempotenceIDs), "id"))

@@ -44,12 +44,13 @@ type Request struct {
 	Number    int64  // of the database in the files; -1 lets an import take the only one
 	Overwrite bool   // an import replaces what the database has
 	Lossy     bool   // an import accepts what Atoll cannot keep
+	Valkey    bool   // an export has the expiry of hash fields in Valkey's encoding
 }
 
 // Address returns the escaped path and query.
 func (r Request) Address() string {
 	return Path + "?" + url.Values{"name": {r.Name}, "number": {strconv.FormatInt(r.Number, 10)},
-		"overwrite": {strconv.FormatBool(r.Overwrite)}, "lossy": {strconv.FormatBool(r.Lossy)}}.Encode()
+		"overwrite": {strconv.FormatBool(r.Overwrite)}, "lossy": {strconv.FormatBool(r.Lossy)}, "valkey": {strconv.FormatBool(r.Valkey)}}.Encode()
 }
 
 // ParseRequest reads the query of an Address.
@@ -58,7 +59,8 @@ func ParseRequest(query url.Values) (Request, error) {
 	if err != nil || number < -1 {
 		return Request{}, fmt.Errorf("database number %.40q: %w", query.Get("number"), atoll.ErrInvalid)
 	}
-	return Request{Name: query.Get("name"), Number: number, Overwrite: query.Get("overwrite") == "true", Lossy: query.Get("lossy") == "true"}, nil
+	return Request{Name: query.Get("name"), Number: number, Overwrite: query.Get("overwrite") == "true", Lossy: query.Get("lossy") == "true",
+		Valkey: query.Get("valkey") == "true"}, nil
 }
 
 // Result says what a transfer has done.
@@ -71,7 +73,6 @@ type Result struct {
 	Commands           int64   `json:"commands,omitempty"`
 	ExpiredKeys        int64   `json:"expiredKeys,omitempty"`
 	SkippedDatabases   []int64 `json:"skippedDatabases,omitempty"`
-	LostFieldExpiries  int64   `json:"lostFieldExpiries,omitempty"`
 	LostIdempotenceIDs int64   `json:"lostIdempotenceIds,omitempty"`
 }
 

@@ -3,7 +3,8 @@
 //
 // A Reader takes RDB versions 1 to 14 (up to Redis 8.8) and Valkey's version 80, in every
 // encoding, and turns them into a sequence of Items. A Writer produces version 10, which Redis 7.0
-// and later and Valkey load, in the plainest encoding of each type.
+// and later and Valkey load, in the plainest encoding of each type. Hash fields that expire need
+// version 12 (Redis 7.4) or Valkey's version 80.
 //
 // # Format
 //

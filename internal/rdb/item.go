@@ -30,6 +30,8 @@ const (
 	SortedSet
 	Hash
 	Stream
+	// TimedHash is a hash with fields that expire, for a Writer. A Reader calls it a Hash.
+	TimedHash
 )
 
 // Kind says what an Item is, and which of its fields are set.

@@ -211,7 +211,7 @@ func TestRefusals(t *testing.T) {
 		{file("REDIS0009", "\xf7"+jsonModule), atoll.ErrUnsupported, "offset 19: data of the module type ReJSON-RL"},
 		{file("REDIS0014", "\x1c\x01k"), atoll.ErrUnsupported, `offset 12, key "k": a value of the unknown type 28`},
 		{file("VALKEY080", "\x18\x01k"), atoll.ErrUnsupported, "unknown type 24"},
-		{file("REDIS0012", "\x16\x01k"), atoll.ErrUnsupported, "unknown type 22"},
+		{file("REDIS0011", "\x16\x01k"), atoll.ErrUnsupported, "unknown type 22"},
 		{file("REDIS0015"), atoll.ErrUnsupported, "RDB version 15"},
 		{file("RIFF.WAVE"), atoll.ErrInvalid, "not an RDB file"},
 		{file("REDIS0009", "\x00"+huge), atoll.ErrTooLarge, "announces 1099511627776 bytes"},

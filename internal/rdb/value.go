@@ -32,6 +32,8 @@ const (
 	typeSetListpack     = 20 // listpack
 	typeStream3         = 21
 	typeValkeyTimedHash = 22 // count (string string expiry:8)…, -1 for no expiry
+	typeEarlyTimedHash  = 22 // of Redis 7.4's candidates: count (expiry:length string string)…, 0 for none
+	typeEarlyTimedPack  = 23 // of those too: listpack of name, value, expiry or 0
 	typeTimedHash       = 24 // earliest:8 count (expiry-earliest+1:length string string)…, 0 for none
 	typeTimedListpack   = 25 // earliest:8 listpack of name, value, expiry or 0
 	typeStream4         = 26
@@ -47,7 +49,8 @@ const (
 // typeOf returns the type that an encoding stands for, 0 if it is unknown. Redis and Valkey
 // number their encodings differently from 22 on.
 func (r *Reader) typeOf(encoding byte) Type {
-	if encoding >= typeValkeyTimedHash && (encoding == typeValkeyTimedHash) != (r.version == valkeyVersion) {
+	early := encoding == typeEarlyTimedHash || encoding == typeEarlyTimedPack
+	if r.version == valkeyVersion && encoding > typeValkeyTimedHash || r.version < timedVersion && early {
 		return 0
 	}
 	switch encoding {
@@ -59,7 +62,7 @@ func (r *Reader) typeOf(encoding byte) Type {
 		return Set
 	case typeSortedSetText, typeSortedSet, typeSortedZiplist, typeSortedListpack:
 		return SortedSet
-	case typeHash, typeHashZipmap, typeHashZiplist, typeHashListpack, typeValkeyTimedHash, typeTimedHash, typeTimedListpack:
+	case typeHash, typeHashZipmap, typeHashZiplist, typeHashListpack, typeValkeyTimedHash, typeEarlyTimedPack, typeTimedHash, typeTimedListpack:
 		return Hash
 	case typeStream, typeStream2, typeStream3, typeStream4, typeStream5:
 		return Stream
@@ -222,21 +225,21 @@ func parseScore(digits []byte) float64 {
 }
 
 func (r *Reader) hash(encoding byte) {
-	var earliest int64
+	earliest, valkey := int64(1), encoding == typeValkeyTimedHash && r.version == valkeyVersion
 	if encoding == typeTimedHash || encoding == typeTimedListpack {
 		earliest = int64(r.file.uint64())
 	}
 	if encoding == typeHash || encoding == typeTimedHash || encoding == typeValkeyTimedHash {
 		r.repeat(func() {
 			var expiry int64
-			if encoding == typeTimedHash {
+			if encoding != typeHash && !valkey {
 				if expiry = r.count(); expiry != 0 {
 					expiry = max(expiry+earliest-1, 1)
 				}
 			}
 			r.name = r.string(r.name)
 			r.value = r.string(r.value)
-			if encoding == typeValkeyTimedHash {
+			if valkey {
 				expiry = max(int64(r.file.uint64()), 0)
 			}
 			r.emit(Item{Kind: Field, Name: r.name, Value: r.value, Time: expiry})
@@ -247,7 +250,7 @@ func (r *Reader) hash(encoding byte) {
 		var expiry int64
 		r.name = p.next(reuse(r.name))
 		r.value = p.next(reuse(r.value))
-		if encoding == typeTimedListpack {
+		if encoding == typeTimedListpack || encoding == typeEarlyTimedPack {
 			expiry = p.integer()
 		}
 		r.emit(Item{Kind: Field, Name: r.name, Value: r.value, Time: expiry})

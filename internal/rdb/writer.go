@@ -21,6 +21,7 @@ const (
 //	string      String, or Count and then Raw
 //	list, set   Count, and String for each element
 //	hash        Count, and String twice for each field
+//	timed hash  TimedFields, and TimedField for each field
 //	sorted set  Count, and String and Score for each member
 //	stream      Stream
 //
@@ -30,6 +31,9 @@ type Writer struct {
 	buf []byte
 	crc uint64
 	err error
+
+	valkey   bool  // see BeginTimed
+	earliest int64 // see TimedFields
 }
 
 // NewWriter returns a Writer to out. A file begins with Begin and ends with End.
@@ -43,13 +47,15 @@ func AppendPayload(dst []byte, typ Type, value func(*Writer)) []byte {
 	version := uint16(plainVersion)
 	if typ == Stream {
 		version = writtenVersion
+	} else if typ == TimedHash {
+		version = timedVersion
 	}
 	p := binary.LittleEndian.AppendUint16(w.buf, version)
 	return binary.LittleEndian.AppendUint64(p, checksum(0, p[len(dst):]))
 }
 
 func encodingOf(typ Type) byte {
-	return [...]byte{String: typeString, List: typeList, Set: typeSet, SortedSet: typeSortedSet, Hash: typeHash, Stream: typeStream2}[typ]
+	return [...]byte{String: typeString, List: typeList, Set: typeSet, SortedSet: typeSortedSet, Hash: typeHash, Stream: typeStream2, TimedHash: typeTimedHash}[typ]
 }
 
 // Begin writes the header.
@@ -73,7 +79,11 @@ func (w *Writer) Key(name []byte, typ Type, expiry int64) {
 		w.buf = append(w.buf, opExpiryMs)
 		w.time(expiry)
 	}
-	w.buf = append(w.buf, encodingOf(typ))
+	if typ == TimedHash && w.valkey {
+		w.buf = append(w.buf, typeValkeyTimedHash)
+	} else {
+		w.buf = append(w.buf, encodingOf(typ))
+	}
 	w.String(name)
 }
 

@@ -173,12 +173,15 @@ func (s *Frontend) importFiles(ctx context.Context, local *route.Local, q dbtran
 		err = api.WithHint(err, "--lossy imports the data without it")
 	}
 	return dbtransfer.Result{Database: done.Database, Keys: done.Keys, Libraries: done.Libraries, Commands: done.Commands, ExpiredKeys: done.Expired,
-		SkippedDatabases: done.Skipped, LostFieldExpiries: done.FieldExpiries, LostIdempotenceIDs: done.IdempotenceIDs}, err
+		SkippedDatabases: done.Skipped, LostIdempotenceIDs: done.IdempotenceIDs}, err
 }
 
 func exportFile(ctx context.Context, local *route.Local, q dbtransfer.Request, conn *dbtransfer.Conn, nc net.Conn) (dbtransfer.Result, error) {
-	number := max(q.Number, 0)
-	done, err := resp.Export(ctx, local.Tenant.(*db.DB), number, conn, func() { _ = nc.Close() })
+	number, export := max(q.Number, 0), resp.Export
+	if q.Valkey {
+		export = resp.ExportForValkey
+	}
+	done, err := export(ctx, local.Tenant.(*db.DB), number, conn, func() { _ = nc.Close() })
 	return dbtransfer.Result{Database: number, Keys: done.Keys, Libraries: done.Libraries}, err
 }
 

@@ -122,7 +122,7 @@ func (c calls) HincrBy(ctx context.Context, dbsid, key, field string, delta int6
 			v, err = d.HGet([]byte(key), []byte(field))
 		}
 		if err == nil && v.Tag() != db.Int { // as Redis keeps it
-			_, err = d.HSet([]byte(key), []byte(field), db.IntValue(n))
+			_, err = d.HChange([]byte(key), []byte(field), db.IntValue(n))
 		}
 		return err
 	})

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/ed25519"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"hash"
 	"slices"
@@ -350,7 +351,7 @@ func (e *exporter) key(ctx context.Context, d *db.DB, kind db.Kind, name []byte)
 	i := &item{Op: opKey, Kind: kind, Name: name}
 	var after db.Bound
 	for place := int64(0); ; {
-		var list [][]byte
+		var list, times [][]byte
 		size := 0
 		more := false
 		err := d.View(ctx, func(tx *db.Tx) error {
@@ -376,6 +377,14 @@ func (e *exporter) key(ctx context.Context, d *db.DB, kind db.Kind, name []byte)
 					after = db.Bound{Name: m, Open: true}
 					return take(m)
 				})
+			case db.Hash:
+				return tx.EachField(name, after, db.Bound{}, false, func(f []byte, v db.Value, at int64) bool {
+					if after = (db.Bound{Name: f, Open: true}); at != 0 {
+						times = append(times, f, binary.BigEndian.AppendUint64(nil, uint64(at)))
+						size += 8 // so that the item of times is no larger than a page
+					}
+					return take(f, v)
+				})
 			}
 			return tx.Each(kind, name, after, db.Bound{}, false, func(f []byte, v db.Value) bool {
 				after = db.Bound{Name: f, Open: true}
@@ -389,7 +398,10 @@ func (e *exporter) key(ctx context.Context, d *db.DB, kind db.Kind, name []byte)
 			return nil
 		}
 		i.data = packed(list)
-		if err := e.put(ctx, i); err != nil || !more {
+		if err = e.put(ctx, i); err == nil && times != nil {
+			err = e.put(ctx, &item{Op: opTimes, Name: name, data: packed(times)})
+		}
+		if err != nil || !more {
 			return err
 		}
 		i.Op = opMore

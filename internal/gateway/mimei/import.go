@@ -288,7 +288,7 @@ func (m *importer) take(ctx context.Context, i *item) error {
 			return fail(mimei.ErrIntegrity, "the export was changed while it was read")
 		}
 		return m.load(ctx)
-	case opKey, opMore, opDel:
+	case opKey, opMore, opDel, opTimes:
 		if !database {
 			break
 		}
@@ -353,6 +353,9 @@ func (v *Visit) load(ctx context.Context, batch []*item) error {
 
 // loadKey does what an item says of a key. What it has comes from outside.
 func loadKey(tx *db.Tx, split bool, i *item) error {
+	if i.Op == opTimes {
+		return loadFieldTimes(tx, i)
+	}
 	if i.Kind < db.String || i.Kind > db.ZSet || len(i.Name) > maxKey {
 		return fail(mimei.ErrIntegrity, "a key of %d bytes and type %d", len(i.Name), i.Kind)
 	}

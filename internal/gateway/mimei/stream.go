@@ -25,7 +25,7 @@ import (
 // in big-endian. The first item is the heading, the last the signature of the author's
 // cluster: a mid belongs to its author, so nobody else may say what is in it. Mac files
 // come before what refers to them. A reader refuses other versions of the format than its
-// own.
+// own, and items that it does not know.
 const streamFormat = 1
 
 // The operations of items.
@@ -37,6 +37,9 @@ const (
 	opKey  = "key"  // a key with its elements, in the place of one that is there
 	opMore = "more" // more elements of it
 	opDel  = "del"
+	// opTimes has fields of the hash before it, each with when it expires:8, in ms since 1970. It has
+	// no kind, so that a primary which does not know it refuses it.
+	opTimes = "times"
 
 	// Of file systems.
 	opDir    = "dir"

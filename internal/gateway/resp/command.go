@@ -29,6 +29,7 @@ const (
 	unsized     // may write far more than its arguments
 	looksUp     // its keys count as hits or misses
 	storesFirst // but not the first, which it writes
+	fieldExpiry // see Options.OlderServers
 )
 
 // command is a command of Redis.
@@ -91,6 +92,8 @@ func (c *conn) run(a [][]byte) {
 		c.refuse("ERR Can't execute '" + cmd.name + "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context")
 	case c.monitoring && !allowedToMonitors(cmd):
 		c.refuse("ERR only PING, QUIT and RESET are allowed after MONITOR")
+	case cmd.flags&fieldExpiry != 0 && s.o.OlderServers != nil && s.o.OlderServers():
+		c.refuse("ERR " + db.ErrOlderServers.Error())
 	case c.multi != nil && cmd.flags&notMulti != 0:
 		c.refuse("ERR Command not allowed inside a transaction")
 	case c.multi != nil && cmd.flags&now == 0:

@@ -16,14 +16,17 @@ import (
 //
 //	payload = "ATKV" version:1 kind:1 ints:1 element… crc32c:4
 //	          ints is 1 if scores are integers (of split databases)
+//	          the version is 2 for a hash with fields that expire, else 1
 //	element = length:varint bytes                    of a string or list: type:1 text
 //	        = length:varint name length:varint value of a hash
+//	        = the same and expiry:varint             in version 2; ms since 1970, 0 for never
 //	        = length:varint name                     of a set
 //	        = length:varint name score:8             of a sorted set
 //	        = length:varint part                     of a stream, see dumpstream.go
 const (
 	dumpMagic   = "ATKV"
 	dumpVersion = 1
+	dumpTimed   = 2
 	dumpHead    = len(dumpMagic) + 3
 	dumpTail    = 4
 )
@@ -40,6 +43,16 @@ func pack(tx *db.Tx, split bool, key []byte) []byte {
 	}
 	b := append([]byte(dumpMagic), dumpVersion, byte(kind), ints)
 	put := func(p []byte) { b = append(binary.AppendUvarint(b, uint64(len(p))), p...) }
+	if kind == db.Hash && tx.FirstFieldExpiry(key) != 0 {
+		b[len(dumpMagic)] = dumpTimed
+		_ = tx.EachField(key, db.Bound{}, db.Bound{}, false, func(name []byte, v db.Value, at int64) bool { // the kind is right
+			put(name)
+			put(v)
+			b = binary.AppendUvarint(b, uint64(at))
+			return true
+		})
+		return sealed(b)
+	}
 	switch kind {
 	case db.String:
 		v, _ := tx.Get(key)
@@ -67,10 +80,13 @@ func sealed(b []byte) []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
 }
 
+// hasFieldExpiry reports whether a payload of ours is of a hash with fields that expire.
+func hasFieldExpiry(p []byte) bool { return p[4] == dumpTimed && db.Kind(p[5]) == db.Hash }
+
 // unpack reads a payload into functions that make its elements; nil if it is none.
 func unpack(split bool, p []byte) (kind db.Kind, put func(tx *db.Tx, key []byte)) {
 	n := len(p) - dumpTail
-	if n < dumpHead || !bytes.HasPrefix(p, []byte(dumpMagic)) || p[4] != dumpVersion ||
+	if n < dumpHead || !bytes.HasPrefix(p, []byte(dumpMagic)) || p[4] != dumpVersion && !hasFieldExpiry(p) ||
 		binary.BigEndian.Uint32(p[n:]) != crc32.Checksum(p[:n], crc32.MakeTable(crc32.Castagnoli)) {
 		return db.None, nil
 	}
@@ -80,6 +96,7 @@ func unpack(split bool, p []byte) (kind db.Kind, put func(tx *db.Tx, key []byte)
 	}
 	var names [][]byte
 	var vals []db.Value
+	var expiries []int64 // of a hash
 	for rest := p[dumpHead:n]; len(rest) > 0; {
 		take := func() []byte {
 			size, m := binary.Uvarint(rest)
@@ -100,7 +117,15 @@ func unpack(split bool, p []byte) (kind db.Kind, put func(tx *db.Tx, key []byte)
 		case db.String, db.List:
 			v = name
 		case db.Hash:
-			v = take()
+			var at uint64
+			if v = take(); hasFieldExpiry(p) {
+				var m int
+				if at, m = binary.Uvarint(rest); m <= 0 || at > db.MaxFieldExpiry {
+					return db.None, nil
+				}
+				rest = rest[m:]
+			}
+			expiries = append(expiries, int64(at))
 		case db.ZSet:
 			if len(rest) < 8 {
 				return db.None, nil
@@ -127,7 +152,7 @@ func unpack(split bool, p []byte) (kind db.Kind, put func(tx *db.Tx, key []byte)
 			case db.List:
 				tx.Push(key, false, vals[i])
 			case db.Hash:
-				tx.HSet(key, name, vals[i])
+				tx.HSetUntil(key, name, vals[i], expiries[i])
 			case db.Set:
 				tx.SAdd(key, name)
 			case db.ZSet:
@@ -152,9 +177,12 @@ func (c *conn) dump(tx *db.Tx, a [][]byte) {
 // unpackAny reads a payload of either format, and answers if it is refused: put is nil then.
 func (c *conn) unpackAny(tx *db.Tx, p []byte) (kind db.Kind, put func(tx *db.Tx, key []byte)) {
 	if kind, put = unpack(c.db.DB.Split(), p); put != nil {
+		if hasFieldExpiry(p) && !c.succeeded(tx.MayExpireFields()) {
+			return kind, nil
+		}
 		return kind, put
 	}
-	kind, size, put, err := unpackRedis(c.db.DB.Split(), p)
+	kind, size, put, err := unpackRedis(c.db.DB.Split(), tx.MayExpireFields(), p)
 	if err != nil {
 		c.fail(payloadError(err))
 	} else if more := size - int64(len(p)); more > readSize && !tx.Admit(more) { // the request itself was admitted
@@ -268,6 +296,9 @@ func (c *conn) transfer(tx *db.Tx, from, to []byte, name string, replace, away b
 	p := pack(tx, c.db.DB.Split(), from)
 	if p == nil {
 		c.int(0)
+		return
+	}
+	if hasFieldExpiry(p) && !c.succeeded(tx.MayExpireFields()) { // as after a restore of the catalog
 		return
 	}
 	expire, _ := tx.Expires(db.None, from)

@@ -195,6 +195,9 @@ func (f *follower) connect(ctx context.Context) (err error) {
 	if _, err := link.ask(words("REPLCONF", "capa", "eof", "capa", "psync2")...); err != nil {
 		return err
 	}
+	// Valkey sends hash fields that expire only to a replica that names a version which has them.
+	// Redis refuses the option, and a broken link fails again below.
+	_, _ = link.ask(words("REPLCONF", "version", "9.1.0")...)
 	request := words("PSYNC", "?", "-1")
 	if f.im != nil {
 		request = words("PSYNC", f.history, strconv.FormatInt(f.position+1, 10))

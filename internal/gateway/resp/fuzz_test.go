@@ -65,6 +65,7 @@ func FuzzRequests(f *testing.F) {
 // What RESTORE is given is taken whole or not at all.
 func FuzzRestore(f *testing.F) {
 	f.Add([]byte("ATKV\x01\x01\x00\x02\x00x\x00\x00\x00\x00"))
+	f.Add([]byte("ATKV\x02\x03\x00\x01f\x02\x00x\x81\x01\x00\x00\x00\x00"))
 	f.Fuzz(func(t *testing.T, p []byte) {
 		unpack(false, p)
 		if len(p) > dumpTail { // past the checksum

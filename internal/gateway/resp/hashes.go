@@ -70,7 +70,7 @@ func (c *conn) hget(tx *db.Tx, a [][]byte) {
 }
 
 func (c *conn) hmget(tx *db.Tx, a [][]byte) {
-	if _, err := tx.Len(db.Hash, a[1]); err != nil {
+	if err := tx.CheckKind(db.Hash, a[1]); err != nil {
 		c.err(err)
 		return
 	}

@@ -27,8 +27,7 @@ type ImportOptions struct {
 	Database int64
 	// Overwrite replaces the keys and functions that the database has; without it, it must be empty.
 	Overwrite bool
-	// Lossy accepts what Atoll cannot keep: hash fields lose their expiry, and streams forget the
-	// ids of XADD IDMP.
+	// Lossy accepts what Atoll cannot keep: streams forget the ids of XADD IDMP.
 	Lossy bool
 }
 
@@ -42,8 +41,7 @@ type Imported struct {
 	Expired int64
 	// Skipped has the numbers of the other databases that have data.
 	Skipped []int64
-	// FieldExpiries and IdempotenceIDs count what Lossy has let go.
-	FieldExpiries  int64
+	// IdempotenceIDs counts what Lossy has let go.
 	IdempotenceIDs int64
 }
 
@@ -247,9 +245,6 @@ func claimSpare(ctx context.Context, claim *budget.Claim, n int64) error {
 func (im *importer) lets(it *rdb.Item) (gone bool) {
 	switch {
 	case !im.o.Lossy:
-	case it.Kind == rdb.Field && it.Time != 0:
-		it.Time = 0
-		im.done.FieldExpiries++
 	case it.Kind == rdb.Idempotence:
 		im.done.IdempotenceIDs += it.Number
 		return true
@@ -333,12 +328,6 @@ func (im *importer) translate(log *commandLog, a [][]byte) ([][]byte, error) {
 	if taken, err := im.takes(log.selected); !taken {
 		return nil, err
 	}
-	if fields, ok := expiredFields(a); ok && im.o.Lossy {
-		im.done.FieldExpiries += fields
-		return nil, nil
-	} else if ok {
-		return nil, fmt.Errorf("hash fields expire: %w", ErrLossy)
-	}
 	return a, nil
 }
 
@@ -364,18 +353,6 @@ func databaseNumber(p []byte) (int64, error) {
 		return 0, fmt.Errorf("%.40q is not the number of a database: %w", p, atoll.ErrCorrupt)
 	}
 	return n, nil
-}
-
-// expiredFields reports whether a command only changes when hash fields expire, and for how many
-// it sets that. Redis records all such commands as one of two.
-func expiredFields(a [][]byte) (n int64, ok bool) {
-	if !is(a[0], "hpexpireat") {
-		return 0, is(a[0], "hpersist")
-	}
-	if i := slices.IndexFunc(a[min(3, len(a)):], func(p []byte) bool { return is(p, "fields") }); i >= 0 {
-		return int64(max(len(a)-3-i-2, 0)), true
-	}
-	return 0, false
 }
 
 // words returns a command.

@@ -23,8 +23,9 @@ var infoPatience = 2 * time.Second
 const (
 	// primarySection is the section of INFO with a server's run id, keyStats and survey.missing, for other servers.
 	primarySection = "atoll-primary"
-	primaryFormat  = "atoll_primary:%s %d %d %d %d\r\n"
-	keyspaceFormat = "db%d:keys=%d,expires=%d,avg_ttl=%d\r\n"
+	primaryFormat  = "atoll_primary:%s %d %d %d %d %d\r\n"
+	keyspaceFormat = "db%d:keys=%d,expires=%d,avg_ttl=%d"
+	subexpiryField = ",subexpiry=" // follows where hashes have fields that expire
 	// maxReported bounds how many runs of other servers are remembered for a user.
 	maxReported = 1024
 )
@@ -68,7 +69,7 @@ func (c *conn) info(_ *db.Tx, a [][]byte) {
 			parts = append(parts, "# "+strings.ToUpper(sec.name[:1])+sec.name[1:]+"\r\n"+sec.text(c, v))
 		}
 		if k := c.stats().keys; primary && v != nil {
-			parts = append(parts, fmt.Sprintf(primaryFormat, c.l.s.runID, k.hits, k.misses, k.expired, v.missing))
+			parts = append(parts, fmt.Sprintf(primaryFormat, c.l.s.runID, k.hits, k.misses, k.expired, k.expiredFields, v.missing))
 		}
 		c.verbatim(strings.Join(parts, "\r\n"))
 	}
@@ -213,13 +214,15 @@ func (c *conn) takeReport(v *survey, r report) {
 		var run string
 		var i int
 		if _, err := fmt.Sscanf(line, keyspaceFormat, &i, &census.Keys, &census.Expiring, &census.MeanTTL); err == nil && Numbered(r.name) && i == number(r.name[2:]) {
+			_, hashes, _ := strings.Cut(strings.TrimSpace(line), subexpiryField)
+			census.ExpiringFields, _ = strconv.ParseInt(hashes, 10, 64) // 0 if it is missing
 			v.census[i] = census
-		} else if _, err := fmt.Sscanf(line, primaryFormat, &run, &keys.hits, &keys.misses, &keys.expired, &missing); err == nil {
+		} else if _, err := fmt.Sscanf(line, primaryFormat, &run, &keys.hits, &keys.misses, &keys.expired, &keys.expiredFields, &missing); err == nil {
 			last, known := u.reported[run]
 			if !known && len(u.reported) == maxReported {
 				clear(u.reported)
 			}
-			keys = keyStats{max(keys.hits, last.hits), max(keys.misses, last.misses), max(keys.expired, last.expired)} // reports overtake each other
+			keys = keyStats{max(keys.hits, last.hits), max(keys.misses, last.misses), max(keys.expired, last.expired), max(keys.expiredFields, last.expiredFields)} // reports overtake each other
 			u.reported[run], u.offset = keys, u.offset.plus(keys.minus(last))
 		}
 	}
@@ -278,9 +281,9 @@ func (c *conn) shownTally() tally {
 func (c *conn) statsInfo(v *survey) string {
 	s, u, t := c.l.s, c.stats(), c.shownTally()
 	keys, hub := u.keys.plus(u.offset), s.hub(c.user)
-	return fmt.Sprintf("total_connections_received:%d\r\ntotal_commands_processed:%d\r\nrejected_connections:%d\r\nexpired_keys:%d\r\nevicted_keys:0\r\n"+
+	return fmt.Sprintf("total_connections_received:%d\r\ntotal_commands_processed:%d\r\nrejected_connections:%d\r\nexpired_keys:%d\r\nexpired_subkeys:%d\r\nevicted_keys:0\r\n"+
 		"keyspace_hits:%d\r\nkeyspace_misses:%d\r\npubsub_channels:%d\r\npubsub_patterns:%d\r\ntotal_error_replies:%d\r\ndatabases_unknown:%d\r\n",
-		s.total.Load(), t.calls(), s.rejected, keys.expired, keys.hits, keys.misses, len(hub.channels), len(hub.patterns), t.errors, v.missing)
+		s.total.Load(), t.calls(), s.rejected, keys.expired, keys.expiredFields, keys.hits, keys.misses, len(hub.channels), len(hub.patterns), t.errors, v.missing)
 }
 
 func (c *conn) commandsInfo(*survey) string {
@@ -308,6 +311,10 @@ func (c *conn) keyspaceInfo(v *survey) string {
 	for i, census := range v.census {
 		if census.Keys > 0 {
 			fmt.Fprintf(&b, keyspaceFormat, i, census.Keys, census.Expiring, census.MeanTTL)
+			if census.ExpiringFields > 0 {
+				fmt.Fprint(&b, subexpiryField, census.ExpiringFields)
+			}
+			b.WriteString("\r\n")
 		}
 	}
 	return b.String()

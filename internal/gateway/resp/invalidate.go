@@ -265,7 +265,7 @@ func (on *trackedDB) takeChanges(writer *tracker) {
 		broadcasts = nil
 	}
 	for _, e := range events {
-		told := func(t *tracker) bool { return t != writer || e.Class == 'x' }
+		told := func(t *tracker) bool { return t != writer || e.Class == 'x' || e.Name == "hexpired" }
 		for t := range broadcasts {
 			if told(t) && t.prefixOf(e.Key) >= 0 {
 				t.invalidate(e.Key)

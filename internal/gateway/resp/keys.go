@@ -471,7 +471,9 @@ func (c *conn) encoding(tx *db.Tx, key []byte) string {
 		}
 		return "hashtable"
 	case db.Hash:
-		if n <= 512 {
+		if n <= 512 && tx.FirstFieldExpiry(key) != 0 {
+			return "listpackex"
+		} else if n <= 512 {
 			return "listpack"
 		}
 		return "hashtable"

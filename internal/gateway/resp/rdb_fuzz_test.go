@@ -21,6 +21,7 @@ func FuzzRestoreRedisPayload(f *testing.F) {
 	for _, value := range valuesIn(f, file) {
 		f.Add(value)
 	}
+	f.Add([]byte("\x18\x00\x00\x00\x00\x00\x04\x00\x00\x02\x01\x01a\x011\x00\x01b\x012")) // a hash whose field a expires
 	d, err := db.OpenMemory(db.Options{})
 	if err != nil {
 		f.Fatal(err)
@@ -29,15 +30,17 @@ func FuzzRestoreRedisPayload(f *testing.F) {
 	table, key := crc64.MakeTable(0x95ac9329ac4bc9b5), []byte("k")
 	f.Fuzz(func(t *testing.T, value []byte) {
 		p := append(value[:len(value):len(value)], 14, 0)
-		_, _, put, err := unpackRedis(false, binary.LittleEndian.AppendUint64(p, ^crc64.Update(^uint64(0), table, p)))
+		_, _, put, err := unpackRedis(false, nil, binary.LittleEndian.AppendUint64(p, ^crc64.Update(^uint64(0), table, p)))
 		if err != nil {
 			return
 		}
 		err = d.Update(t.Context(), func(tx *db.Tx) (err error) {
 			tx.Del(db.None, key)
-			put(tx, key)
+			if put(tx, key); !tx.Exists(db.None, key) { // all of its fields had expired
+				return nil
+			}
 			if p, err = payloadOf(tx, false, key); err == nil {
-				_, _, _, err = unpackRedis(false, p)
+				_, _, _, err = unpackRedis(false, nil, p)
 			}
 			return err
 		})

@@ -219,10 +219,11 @@ func TestImportTellsWhatItLeavesOut(t *testing.T) {
 	}
 	o.Want("db", "GET", "other")
 	more := commands("SELECT 3\nHPEXPIREAT timed 5000000000000 FIELDS 2 a b\nMOVE wide 1\nSELECT 1\nFLUSHDB")
-	if done := o.mustLoad(resp.ImportOptions{Database: 3, Lossy: true}, file, more); done.Keys != 2 || done.FieldExpiries != 4 {
+	if done := o.mustLoad(resp.ImportOptions{Database: 3, Lossy: true}, file, more); done.Keys != 2 {
 		t.Errorf("%+v", done)
 	}
 	o.Want("[a 1 b 2]", "HGETALL", "timed")
+	o.Want("[5000000000000]", "HPEXPIRETIME", "timed", "FIELDS", "1", "b")
 	o.Want("[[1-1 [a b]]]", "XCLAIM", "x", "g", "heir", "0", "1-1") // which XNACK had released
 }
 
@@ -237,8 +238,6 @@ func TestImportRefusals(t *testing.T) {
 	}{
 		{-1, file, resp.ErrSeveralDatabases, `key "other": databases 0 and 2 both have data`},
 		{-1, commands("SET a 1\nSELECT 4\nSET b 2"), resp.ErrSeveralDatabases, `file1: offset 50: command "SET": databases 0 and 4`},
-		{3, file, resp.ErrLossy, `hash field "a" has an expiry`},
-		{0, commands("HPEXPIREAT h 5000000000000 FIELDS 1 a"), resp.ErrLossy, "offset 0"},
 		{0, file[:len(file)-1], atoll.ErrCorrupt, fmt.Sprintf("file1: offset %d: the data is truncated", len(file)-1)},
 		{0, []byte(twice), atoll.ErrCorrupt, `file1: offset 17, key "k": the key occurs twice`},
 		{0, commands("MULTI\nSET a 1"), atoll.ErrCorrupt, "ends inside a transaction"},

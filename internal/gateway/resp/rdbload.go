@@ -32,8 +32,6 @@ func itemBytes(it *rdb.Item) int64 {
 // storable returns why a database cannot hold an item, nil if it can.
 func storable(it *rdb.Item, split bool) error {
 	switch {
-	case it.Kind == rdb.Field && it.Time != 0:
-		return fmt.Errorf("hash field %.200q has an expiry: %w", it.Name, ErrLossy)
 	case it.Kind == rdb.Idempotence:
 		return fmt.Errorf("the stream remembers %d ids for XADD IDMP: %w", it.Number, ErrLossy)
 	case it.Kind == rdb.Member && split:
@@ -82,7 +80,7 @@ func (b *builder) add(tx *db.Tx, it *rdb.Item) (err error) {
 	case it.Kind == rdb.Element:
 		_, err = tx.Push(b.key, false, db.Raw(it.Value))
 	case it.Kind == rdb.Field:
-		fresh, err = tx.HSet(b.key, it.Name, db.Raw(it.Value))
+		fresh, err = tx.HSetUntil(b.key, it.Name, db.Raw(it.Value), it.Time)
 	case b.kind == db.Set:
 		fresh, err = tx.SAdd(b.key, it.Name)
 	default:
@@ -163,8 +161,8 @@ const (
 )
 
 // unpackRedis checks one of Redis's payloads, and returns a function that makes its value, and
-// how many bytes that takes.
-func unpackRedis(split bool, p []byte) (kind db.Kind, size int64, put func(tx *db.Tx, key []byte), err error) {
+// how many bytes that takes. A field with an expiry gets the refusal noExpiry, unless that is nil.
+func unpackRedis(split bool, noExpiry error, p []byte) (kind db.Kind, size int64, put func(tx *db.Tx, key []byte), err error) {
 	names, items := make(map[string]bool), 0
 	limit := min(max(restoreBytes, restoreExpansion*int64(len(p))), maxRequest)
 	err = rdb.Payload(p, limit, func(it *rdb.Item) error {
@@ -177,6 +175,9 @@ func unpackRedis(split bool, p []byte) (kind db.Kind, size int64, put func(tx *d
 		case rdb.Member, rdb.Field, rdb.Group:
 			if names[string(it.Name)] {
 				return errTwice
+			}
+			if it.Kind == rdb.Field && it.Time != 0 && noExpiry != nil {
+				return noExpiry
 			}
 			names[string(it.Name)] = true
 		}
@@ -210,6 +211,8 @@ func payloadError(err error) string {
 		return "ERR DUMP payload version or checksum are wrong"
 	case errors.Is(err, atoll.ErrCorrupt):
 		return "ERR Bad data format"
+	case errors.Is(err, db.ErrOlderServers):
+		return "ERR " + db.ErrOlderServers.Error()
 	case errors.Is(err, atoll.ErrTooLarge):
 		return "ERR " + rdb.Cause(err).Error() + "; use atoll db import"
 	}

@@ -27,11 +27,24 @@ type Exported struct {
 // Export writes a database as it is now as an RDB file, in which it has the given number. The
 // database cannot close before a write has returned, so abort is called when a write that waits
 // must give up.
-func Export(ctx context.Context, d *db.DB, number int64, out io.Writer, abort func()) (done Exported, err error) {
+func Export(ctx context.Context, d *db.DB, number int64, out io.Writer, abort func()) (Exported, error) {
+	return export(ctx, d, number, false, out, abort)
+}
+
+// ExportForValkey is Export with the expiry of hash fields, if there is any, in Valkey's encoding.
+func ExportForValkey(ctx context.Context, d *db.DB, number int64, out io.Writer, abort func()) (Exported, error) {
+	return export(ctx, d, number, true, out, abort)
+}
+
+func export(ctx context.Context, d *db.DB, number int64, forValkey bool, out io.Writer, abort func()) (done Exported, err error) {
 	err = d.Snapshot(ctx, func(ctx context.Context, s *db.Snapshot) (err error) {
 		defer context.AfterFunc(ctx, abort)()
 		w := rdb.NewWriter(out)
-		w.Begin()
+		if s.FieldsExpire() {
+			w.BeginTimed(forValkey)
+		} else {
+			w.Begin()
+		}
 		libraries := s.Libraries()
 		for _, name := range slices.Sorted(maps.Keys(libraries)) {
 			w.Library([]byte(libraries[name]))
@@ -55,7 +68,7 @@ func saveKeys(w *rdb.Writer, d *db.DB, s *db.Snapshot, number int64) (keys int64
 			w.Database(number)
 		}
 		expiry, _ := tx.Expires(kind, name)
-		w.Key(name, rdbTypes[kind], expiry)
+		w.Key(name, typeToSave(tx, kind, name), expiry)
 		return saveValue(w, tx, d.Split(), kind, name)
 	})
 	return keys, err
@@ -64,8 +77,16 @@ func saveKeys(w *rdb.Writer, d *db.DB, s *db.Snapshot, number int64) (keys int64
 // payloadOf returns Redis's payload for a key that exists.
 func payloadOf(tx *db.Tx, split bool, key []byte) (p []byte, err error) {
 	kind := tx.Kind(key)
-	p = rdb.AppendPayload(nil, rdbTypes[kind], func(w *rdb.Writer) { err = saveValue(w, tx, split, kind, key) })
+	p = rdb.AppendPayload(nil, typeToSave(tx, kind, key), func(w *rdb.Writer) { err = saveValue(w, tx, split, kind, key) })
 	return p, err
+}
+
+// typeToSave returns the type as which saveValue writes a key.
+func typeToSave(tx *db.Tx, kind db.Kind, key []byte) rdb.Type {
+	if kind == db.Hash && tx.FirstFieldExpiry(key) != 0 {
+		return rdb.TimedHash
+	}
+	return rdbTypes[kind]
 }
 
 // saveValue writes the value of a key of a kind.
@@ -98,6 +119,13 @@ func saveValue(w *rdb.Writer, tx *db.Tx, split bool, kind db.Kind, key []byte) (
 
 func saveMembers(w *rdb.Writer, tx *db.Tx, split bool, kind db.Kind, key []byte) (refusal error) {
 	n, _ := tx.Len(kind, key)
+	if typeToSave(tx, kind, key) == rdb.TimedHash {
+		w.TimedFields(n, tx.FirstFieldExpiry(key))
+		return tx.EachField(key, db.Bound{}, db.Bound{}, false, func(name []byte, v db.Value, at int64) bool {
+			w.TimedField(name, v.Text(), at)
+			return w.Err() == nil
+		})
+	}
 	w.Count(n)
 	_ = tx.Each(kind, key, db.Bound{}, db.Bound{}, false, func(name []byte, v db.Value) bool { // the kind is right
 		w.String(name)

@@ -51,6 +51,9 @@ type Options struct {
 	// Peers returns the other servers, by names that change when they restart, and a channel that
 	// closes when they may have changed. Nil keeps messages at this server.
 	Peers func() (map[string]*Elsewhere, <-chan struct{})
+	// OlderServers reports whether the cluster may have servers that lack the expiry of hash fields.
+	// Its commands are refused meanwhile, as such a primary would not know them. Nil is never.
+	OlderServers func() bool
 	// Version is that of Atoll.
 	Version string
 	// MaxClients limits connections; 0 is 10000.

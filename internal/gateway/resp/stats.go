@@ -76,14 +76,14 @@ func errorCode(message string) string {
 }
 
 // keyStats counts what happened to keys.
-type keyStats struct{ hits, misses, expired int64 }
+type keyStats struct{ hits, misses, expired, expiredFields int64 }
 
 func (k keyStats) plus(o keyStats) keyStats {
-	return keyStats{k.hits + o.hits, k.misses + o.misses, k.expired + o.expired}
+	return keyStats{k.hits + o.hits, k.misses + o.misses, k.expired + o.expired, k.expiredFields + o.expiredFields}
 }
 
 func (k keyStats) minus(o keyStats) keyStats {
-	return keyStats{k.hits - o.hits, k.misses - o.misses, k.expired - o.expired}
+	return keyStats{k.hits - o.hits, k.misses - o.misses, k.expired - o.expired, k.expiredFields - o.expiredFields}
 }
 
 // userStats are the statistics of one user.
@@ -214,9 +214,10 @@ func (cmd *command) keysInPlace(a [][]byte) [][]byte {
 
 // countExpired adds the keys that have expired in a database to the statistics of a user who has it open.
 func (s *Server) countExpired(key string, o *opened) {
-	if n := o.DB.TakeExpired(); n > 0 {
+	if n, fields := o.DB.TakeExpired(), o.DB.TakeExpiredFields(); n+fields > 0 {
 		user, _, _ := strings.Cut(key, "\x00")
 		s.statsOf(user).keys.expired += n
+		s.statsOf(user).keys.expiredFields += fields
 	}
 }
 

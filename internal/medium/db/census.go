@@ -18,7 +18,9 @@ type Census struct {
 	Keys     int64
 	Expiring int64 // of the keys
 	MeanTTL  int64 // of those, in ms
-	// Counted is false, and Expiring and MeanTTL are 0, until CountExpiring has finished.
+	// ExpiringFields is how many hashes have fields that expire.
+	ExpiringFields int64
+	// Counted is false, and all but Keys are 0, until CountExpiring has finished.
 	Counted bool
 }
 
@@ -26,30 +28,35 @@ type Census struct {
 type expiries struct {
 	n         int64
 	high, low uint64
+	hashes    int64 // beside those: the hashes with fields that expire
 }
 
 func (e *expiries) add(o expiries) {
 	var carry uint64
 	e.low, carry = bits.Add64(e.low, o.low, 0)
-	e.n, e.high = e.n+o.n, e.high+o.high+carry
+	e.n, e.high, e.hashes = e.n+o.n, e.high+o.high+carry, e.hashes+o.hashes
 }
 
 // move notes that a key expires at another time; 0 is never.
 func (e *expiries) move(from, to int64) {
 	if from > 0 {
-		e.add(expiries{-1, math.MaxUint64, uint64(-from)})
+		e.add(expiries{-1, math.MaxUint64, uint64(-from), 0})
 	}
 	if to > 0 {
-		e.add(expiries{1, 0, uint64(to)})
+		e.add(expiries{1, 0, uint64(to), 0})
 	}
 }
+
+// moveHash is move for the time at which the fields of a hash are due.
+func (e *expiries) moveHash(from, to int64) { e.hashes += min(to, 1) - min(from, 1) }
 
 // census is the state of the count.
 type census struct {
 	start sync.Once
 	done  chan struct{}
 	// expired is how many keys were removed because their time had come.
-	expired atomic.Int64
+	expired       atomic.Int64
+	expiredFields atomic.Int64
 
 	// Of the turn. Until counted is set, indexed has only the changes since the count began.
 	indexed expiries
@@ -83,8 +90,12 @@ func (db *DB) countExpiring() {
 	defer db.readers.Done()
 	defer reader.snap.Close()
 	var found expiries
-	err := reader.each(context.Background(), []byte{prefixExpiry}, []byte{prefixExpiry + 1}, func(key, _ []byte) error {
-		found.move(0, int64(binary.BigEndian.Uint64(key[1:])))
+	err := reader.each(context.Background(), []byte{prefixExpiry}, []byte{prefixFieldsDue + 1}, func(key, _ []byte) error {
+		if key[0] == prefixFieldsDue {
+			found.hashes++
+		} else {
+			found.move(0, int64(binary.BigEndian.Uint64(key[1:])))
+		}
 		return nil
 	})
 	if err != nil {
@@ -111,8 +122,10 @@ func (tx *Tx) Census() Census {
 	for _, r := range tx.dirty {
 		if r.row != nil {
 			e.move(r.row.indexed, r.row.expire)
+			e.moveHash(r.row.dueIndexed, r.row.times.due)
 		}
 	}
+	c.ExpiringFields = e.hashes
 	if c.Expiring = e.n; e.n > 0 && e.high < uint64(e.n) {
 		mean, _ := bits.Div64(e.high, e.low, uint64(e.n))
 		c.MeanTTL = max(int64(mean)-tx.now, 0)
@@ -122,3 +135,6 @@ func (tx *Tx) Census() Census {
 
 // TakeExpired returns how many keys have expired since the last call.
 func (db *DB) TakeExpired() int64 { return db.census.expired.Swap(0) }
+
+// TakeExpiredFields is the same for the fields of hashes.
+func (db *DB) TakeExpiredFields() int64 { return db.census.expiredFields.Swap(0) }

@@ -29,7 +29,7 @@ func (db *DB) Check(ctx context.Context) error {
 	tx.Leave()
 	defer db.readers.Done()
 	defer c.snap.Close()
-	return errors.Join(c.rows(ctx), c.expiries(ctx), db.Err())
+	return errors.Join(c.rows(ctx), c.expiries(ctx), c.fieldsDue(ctx), db.Err())
 }
 
 type checker struct {
@@ -65,6 +65,9 @@ func (c *checker) rows(ctx context.Context) error {
 		keys[w.kind]++
 		if w.kind == String {
 			return c.pieces(ctx, key[2:], w)
+		}
+		if err := c.fieldTimes(ctx, key, w); err != nil {
+			return err
 		}
 		return c.collection(ctx, key[2:], w)
 	})

@@ -32,6 +32,8 @@ type DB struct {
 	older   bool // see Options
 	clock   func() int64
 
+	olderServers func() bool // see Options
+
 	turn sync.Mutex // held by whoever uses the fields below
 	tx   Tx         // of the turns, with its cache of records
 	txns map[*Txn]struct{}
@@ -104,7 +106,7 @@ func (db *DB) entered() *Tx {
 // Unit says that what follows is another command: a crash may part it from what
 // was before.
 func (tx *Tx) Unit() {
-	tx.wrote, tx.drawn = false, 0
+	tx.wrote, tx.drawn, tx.removedFields = false, 0, 0
 	tx.cold = max(tx.cold-1, 0)
 	tx.Next()
 }

@@ -49,6 +49,8 @@
 //	    results of a turn count only when Sync has returned nil for its Mark.
 //	T7  Opening and reading write nothing. What may grow the database is admitted
 //	    before it changes anything (Admit); deletions only need Prepare.
+//	T8  No reader sees a field whose time has passed, nor a hash that has only such,
+//	    whether or not they are removed yet. Their removal is bounded in each unit.
 //
 // Locks: Txn.mu, then DB.turn, then DB.groups; neither is held while waiting for a disk, except
 // that a turn reads from Pebble what nobody has read ahead.

@@ -14,6 +14,7 @@ import (
 //	C                            counters: varints of the last sequence number, of the time
 //	                             of the batch (ms), and of the keys of each kind
 //	E id:8 field                 of a hash: the value
+//	E times:8 field              when that field expires:8 (ms); times is the hash's id + 2^63
 //	E id:8 place:8               of a list: the value; places are consecutive
 //	E id:8 place:8               of a long string: up to 16 KiB from that multiple of 16 KiB on;
 //	                             what no piece has is zeros
@@ -24,15 +25,17 @@ import (
 //	E group:8 0 ms:8 seq:8       a pending entry: time and number of deliveries, consumer
 //	E group:8 1 name             a consumer: when it was seen, how many entries are pending
 //	F                            "ATOLDB" version:1 keyspace:1 (0 unified, 1 split); the version is
-//	                             4 when there ever was a long string, else 3 after a library of
-//	                             functions, else 2 after a stream, else 1
+//	                             5 when a field ever had an expiry, else 4 after a long string, else
+//	                             3 after a library of functions, else 2 after a stream, else 1
 //	G id:8                       kind:1 count: a dropped collection whose elements are still there
 //	K space:1 name               the row; space is 0, in a split database the kind
 //	L name                       the text of a library of functions
 //	N 0 id                       time:8 (ms) done:1: whether a unit with this id was done (Note)
 //	N 1 time:8 id                nothing: the same by time
 //	S id:8 score:8 member        of a sorted set: nothing
+//	S times:8 time:8 field       nothing: the expiring fields of a hash by time
 //	X time:8 space:1 name        a key that expires then (ms since 1970)
+//	Y due:8 space:1 name         a hash with expiring fields
 //
 //	row = kind:1 [time:8] sequence rest
 //	      The kind has 0x80 added when the key expires, and then the time follows. The
@@ -40,6 +43,8 @@ import (
 //	rest = value                 of a string
 //	rest = type:1 id bytes       of a long string, one above 64 KiB; the type has 0x80 added
 //	rest = id count [place]      of a collection; the place of a list's first element
+//	rest = id count timed due    of a hash with so many expiring fields, none before the time due;
+//	                             the kind has 0x40 added
 //	rest = id count state        of a stream: ms and seq of its last id, and of the highest deleted,
 //	                             entries ever added, groups
 //	value = type:1 text          types: 0 bytes, 1 text, 2 int, 3 float, 4 bool, 5 time, 6 object
@@ -56,6 +61,8 @@ const (
 	prefixScore    = 'S'
 	prefixExpiry   = 'X'
 
+	prefixFieldsDue = 'Y'
+
 	formatMagic   = "ATOLDB"
 	formatVersion = 1
 	formatStreams = 2 // the same with streams
@@ -64,6 +71,10 @@ const (
 	formatLong      = 4    // and with long strings
 	expires         = 0x80 // in the kind of a row
 	inPieces        = 0x80 // in the type of a string
+
+	formatFieldTimes = 5       // and with hash fields that expire
+	fieldsExpire     = 0x40    // in the kind of a row
+	timesOfHash      = 1 << 63 // in the id of a collection
 )
 
 // Kind is the type of what a key holds.
@@ -96,6 +107,9 @@ type row struct {
 	count  int64  // its elements, or bytes
 	head   int64  // the place of a list's first element
 	stream *StreamState
+	times  fieldTimes // of a hash
+
+	dueIndexed int64 // as indexed, for times.due and the record Y
 
 	indexed int64 // the expiry that has a record X in Pebble, or will with the next batch
 	whole   bool  // a transaction looked at more than single elements
@@ -103,11 +117,15 @@ type row struct {
 
 // append encodes the row.
 func (r *row) append(b []byte) []byte {
+	kind := byte(r.kind)
+	if r.times.count > 0 {
+		kind |= fieldsExpire
+	}
 	if r.expire != 0 {
-		b = append(b, byte(r.kind)|expires)
+		b = append(b, kind|expires)
 		b = binary.BigEndian.AppendUint64(b, uint64(r.expire))
 	} else {
-		b = append(b, byte(r.kind))
+		b = append(b, kind)
 	}
 	b = binary.AppendUvarint(b, r.seq)
 	if r.long() {
@@ -119,6 +137,9 @@ func (r *row) append(b []byte) []byte {
 	b = binary.AppendVarint(b, r.count)
 	if r.kind == List {
 		b = binary.AppendVarint(b, r.head)
+	}
+	if r.times.count > 0 {
+		b = binary.AppendVarint(binary.AppendVarint(b, r.times.count), r.times.due)
 	}
 	if s := r.stream; s != nil {
 		for _, u := range []uint64{s.Last.Ms, s.Last.Seq, s.Gone.Ms, s.Gone.Seq} {
@@ -143,10 +164,10 @@ func (r *row) decode(b []byte, whole bool) error {
 	if len(b) == 0 {
 		return fmt.Errorf("empty row: %w", atoll.ErrCorrupt)
 	}
-	r.kind = Kind(b[0] &^ expires)
-	timed := b[0]&expires != 0
+	r.kind = kindOf(b)
+	timed, timedFields := b[0]&expires != 0, b[0]&fieldsExpire != 0
 	b = b[1:]
-	if r.kind == None || r.kind >= kinds {
+	if r.kind == None || r.kind >= kinds || timedFields && r.kind != Hash {
 		return fmt.Errorf("row of kind %d: %w", r.kind, atoll.ErrCorrupt)
 	}
 	if timed {
@@ -175,6 +196,11 @@ func (r *row) decode(b []byte, whole bool) error {
 		r.id, r.count = c.uvarint(), c.varint()
 		if r.kind == List {
 			r.head = c.varint()
+		}
+		if timedFields {
+			t := fieldTimes{count: c.varint(), due: c.varint()}
+			r.times, r.dueIndexed = t, t.due
+			c.bad = c.bad || t.count <= 0 || t.count > r.count || t.due <= 0 || t.due > MaxFieldExpiry
 		}
 		if r.kind == Stream {
 			r.stream = &StreamState{Last: StreamID{c.uvarint(), c.uvarint()}, Gone: StreamID{c.uvarint(), c.uvarint()}, Added: c.varint(), groups: c.varint()}

@@ -3,15 +3,22 @@ package db
 // HSet sets a field of a hash to a value, which the database keeps, and reports
 // whether the field is new.
 func (tx *Tx) HSet(key, field []byte, v Value) (bool, error) {
-	return tx.hset(key, field, v, "hset")
+	return tx.hset(key, field, v, "hset", false)
 }
 
-func (tx *Tx) hset(key, field []byte, v Value, event string) (bool, error) {
+// hset stores a field, which with keep keeps its expiry.
+func (tx *Tx) hset(key, field []byte, v Value, event string, keep bool) (bool, error) {
 	r, err := tx.getFor(Hash, key, field)
 	if err != nil {
 		return false, err
 	}
 	tx.begin(r, Hash)
+	if tx.overdue(r.row, field) {
+		tx.removeField(r.row, field)
+		tx.event('h', "hexpired", r)
+	} else if !keep && r.row.times.count > 0 {
+		tx.setFieldTime(r.row, field, 0)
+	}
 	e := tx.element(r.row, field)
 	fresh := e.val == nil
 	if fresh {
@@ -25,7 +32,7 @@ func (tx *Tx) hset(key, field []byte, v Value, event string) (bool, error) {
 // HGet returns the value of a field; nil if there is none.
 func (tx *Tx) HGet(key, field []byte) (Value, error) {
 	r, err := tx.getFor(Hash, key, field)
-	if err != nil || r.row.kind == None {
+	if err != nil || r.row.kind == None || tx.overdue(r.row, field) {
 		return nil, err
 	}
 	return tx.element(r.row, field).val, nil
@@ -34,7 +41,7 @@ func (tx *Tx) HGet(key, field []byte) (Value, error) {
 // HLook is HGet for those who use the value at once: it is valid until the next call.
 func (tx *Tx) HLook(key, field []byte) (Value, error) {
 	r, err := tx.getFor(Hash, key, field)
-	if err != nil || r.row.kind == None {
+	if err != nil || r.row.kind == None || tx.overdue(r.row, field) {
 		return nil, err
 	}
 	return tx.peekElement(r.row, field), nil
@@ -50,9 +57,10 @@ func (tx *Tx) remove(kind Kind, key, name []byte, class byte, event string) (boo
 		return false, err
 	}
 	e := tx.element(r.row, name)
-	if e.val == nil {
+	if e.val == nil || tx.overdue(r.row, name) {
 		return false, nil
 	}
+	tx.setFieldTime(r.row, name, 0)
 	tx.del(e)
 	r.row.count--
 	tx.changed(r, class, event)
@@ -69,7 +77,7 @@ func (tx *Tx) HIncrBy(key, field []byte, delta int64) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	_, err = tx.hset(key, field, sameType(v, IntValue(sum)), "hincrby")
+	_, err = tx.hset(key, field, sameType(v, IntValue(sum)), "hincrby", true)
 	return sum, err
 }
 
@@ -84,7 +92,7 @@ func (tx *Tx) HIncrByFloat(key, field []byte, delta string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = tx.hset(key, field, sum, "hincrbyfloat")
+	_, err = tx.hset(key, field, sum, "hincrbyfloat", true)
 	return sum.Text(), err
 }
 
@@ -95,7 +103,7 @@ func (tx *Tx) Len(kind Kind, key []byte) (int64, error) {
 		return 0, err
 	}
 	r.row.whole = true
-	return r.row.count, nil
+	return tx.length(r.row), nil
 }
 
 // Each walks over the fields of a hash with their values, or the members of a set
@@ -108,6 +116,10 @@ func (tx *Tx) Each(kind Kind, key []byte, low, high Bound, back bool, fn func(na
 	}
 	r.row.whole = true
 	if r.row.kind == None {
+		return nil
+	}
+	if tx.mayBeOverdue(r.row) {
+		tx.eachField(r.row, low, high, back, func(name []byte, v Value, _ int64) bool { return fn(name, v) })
 		return nil
 	}
 	it := tx.elements(r.row, low, high, back)

@@ -174,9 +174,10 @@ func (tx *Tx) Rename(kind Kind, from, to []byte) error {
 		w := *r.row
 		d := tx.find(tx.space(w.kind), to)
 		tx.drop(d)
-		*d.row = row{kind: w.kind, expire: w.expire, val: w.val, id: w.id, count: w.count, head: w.head, stream: w.stream, indexed: d.row.indexed, whole: true}
+		*d.row = row{kind: w.kind, expire: w.expire, val: w.val, id: w.id, count: w.count, head: w.head, stream: w.stream, times: w.times,
+			indexed: d.row.indexed, dueIndexed: d.row.dueIndexed, whole: true}
 		tx.counters.keys[w.kind]++
-		*r.row = row{indexed: r.row.indexed, whole: true} // not dropped: the elements live on
+		*r.row = row{indexed: r.row.indexed, dueIndexed: r.row.dueIndexed, whole: true} // not dropped: the elements live on
 		tx.counters.keys[w.kind]--
 		tx.shape()
 		tx.touch(r)
@@ -200,12 +201,12 @@ func (tx *Tx) Names(kind Kind, low, high Bound, back bool, fn func(name []byte, 
 	it := tx.walkNames([]byte{prefixRow, space}, low, high, back)
 	defer it.close()
 	for it.next() {
-		k := Kind(it.val[0] &^ expires)
+		k := kindOf(it.val)
 		if !tx.db.split && kind != None && k != kind {
 			continue
 		}
-		if it.val[0]&expires != 0 {
-			if w, err := decodeRow(it.val); err != nil || tx.Passed(w.expire) {
+		if it.val[0]&(expires|fieldsExpire) != 0 {
+			if w, err := decodeRow(it.val); err != nil || w.expire != 0 && tx.Passed(w.expire) || tx.allOverdue(w) {
 				if tx.txn != nil { // others may have prolonged its life in time
 					tx.txn.stale = true
 				}
@@ -302,7 +303,7 @@ const (
 )
 
 // clearable are the first bytes of the records that Clear removes.
-var clearable = []byte{prefixElement, prefixGarbage, prefixRow, prefixScore, prefixExpiry}
+var clearable = []byte{prefixElement, prefixGarbage, prefixRow, prefixScore, prefixExpiry, prefixFieldsDue}
 
 // hidden reports whether what Pebble has under a storage key is removed by a clearAll
 // that is not applied yet.

@@ -37,7 +37,7 @@ func (tx *Tx) Overdue() (n int64) {
 	for it.next() {
 		n++
 	}
-	return n
+	return n + tx.overdueHashes()
 }
 
 // Load runs fn, which adds about n bytes, in a turn, and does not wait until that is durable. What

@@ -56,6 +56,10 @@ func (tx *Tx) Random(kind Kind, key []byte, n int, rng *rand.Rand) (names [][]by
 	}
 	w := r.row
 	w.whole = true
+	if tx.mayBeOverdue(w) {
+		names, values = tx.randomFields(w, n, rng)
+		return names, values, nil
+	}
 	pick := choose(int(w.count), n, rng)
 	if w.count > rankFar && int64(n) < w.count/(2*rankBlock)+2 && tx.txn == nil {
 		for _, rank := range pick {

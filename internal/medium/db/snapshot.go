@@ -26,7 +26,7 @@ func (db *DB) Snapshot(ctx context.Context, fn func(context.Context, *Snapshot) 
 		return err
 	}
 	snap := db.index.NewSnapshot()
-	s := &Snapshot{Tx{db: db, base: snap, now: tx.now, recs: make(map[string]*rec), counters: tx.counters}}
+	s := &Snapshot{Tx{db: db, base: snap, frozen: true, now: tx.now, recs: make(map[string]*rec), counters: tx.counters}}
 	db.readers.Add(1)
 	mark := tx.Leave()
 	defer db.readers.Done()
@@ -67,7 +67,7 @@ func (s *Snapshot) Keys(fn func(tx *Tx, kind Kind, name []byte) error) error {
 		if err != nil {
 			return fmt.Errorf("key %q: %w", it.key[2:], err)
 		}
-		if w.expire != 0 && w.expire <= tx.now {
+		if w.expire != 0 && w.expire <= tx.now || tx.allOverdue(w) {
 			continue
 		}
 		clear(tx.recs)
@@ -85,7 +85,7 @@ func (s *Snapshot) Shared(kind Kind, name []byte) bool {
 	for other := kind + 1; s.view.db.split && other < kinds; other++ {
 		var w row
 		val := s.view.fetch(append([]byte{prefixRow, byte(other)}, name...))
-		if val != nil && (w.decode(val, false) != nil || w.expire == 0 || w.expire > s.view.now) {
+		if val != nil && (w.decode(val, false) != nil || (w.expire == 0 || w.expire > s.view.now) && !s.view.allOverdue(&w)) {
 			return true
 		}
 	}

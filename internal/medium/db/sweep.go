@@ -78,11 +78,11 @@ func (db *DB) sweepDue() bool {
 		defer it.close()
 		return it.next()
 	}
-	return has([]byte{prefixGarbage}, []byte{prefixGarbage + 1}) ||
+	return has([]byte{prefixGarbage}, []byte{prefixGarbage + 1}) || has([]byte{prefixFieldsDue}, tx.fieldsDueEnd()) ||
 		has([]byte{prefixExpiry}, binary.BigEndian.AppendUint64([]byte{prefixExpiry}, uint64(tx.now+1)))
 }
 
-// sweepExpired removes keys whose time has come and plans for the next.
+// sweepExpired removes keys and fields whose time has come and plans for the next.
 func (tx *Tx) sweepExpired() {
 	if tx.db.Replaying() {
 		return
@@ -102,6 +102,7 @@ func (tx *Tx) sweepExpired() {
 		tx.Unit()
 		tx.find(name[0], name[1:]) // looking is enough
 	}
+	tx.sweepOverdueFields()
 }
 
 // sweepLitter deletes the elements of a few dropped collections. Nothing needs to

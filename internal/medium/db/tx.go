@@ -46,6 +46,10 @@ type Tx struct {
 	admitted int64  // bytes that Admit has let in and Pebble does not have yet
 	deleted  int64  // bytes that the batch being built deletes
 
+	frozen        bool   // it is a snapshot's, and changes nothing
+	removedFields int    // overdue ones, in this unit
+	nextOverdue   []byte // the timeKey at which their removal last stopped
+
 	key     []byte // scratch: a storage key
 	scratch []byte
 	read    []byte // the last record read
@@ -267,6 +271,9 @@ func (tx *Tx) findRow(space byte, name []byte, whole bool) *rec {
 			tx.txn.seen[r.key] = seen{kind: r.row.kind, id: r.row.id}
 		}
 	}
+	if tx.mayBeOverdue(r.row) && !tx.fieldPassed(r.row.expire) {
+		r = tx.expiredFields(r)
+	}
 	if r.row.expire != 0 && tx.Passed(r.row.expire) && r.row.kind != None {
 		return tx.expired(r)
 	}
@@ -308,7 +315,7 @@ func (tx *Tx) begin(r *rec, kind Kind) {
 	if w.kind != None {
 		return
 	}
-	*w = row{kind: kind, indexed: w.indexed, whole: w.whole}
+	*w = row{kind: kind, indexed: w.indexed, dueIndexed: w.dueIndexed, whole: w.whole}
 	if kind != String {
 		w.id = tx.newID(r)
 	}
@@ -347,8 +354,11 @@ func (tx *Tx) drop(r *rec) {
 			delete(tx.db.ranks, string(collection(nil, prefixScore, w.id)))
 		}
 	}
+	if w.times.count > 0 {
+		tx.litter(w.timesID(), ZSet, w.times.count)
+	}
 	tx.counters.keys[w.kind]--
-	*w = row{indexed: w.indexed, whole: true}
+	*w = row{indexed: w.indexed, dueIndexed: w.dueIndexed, whole: true}
 	tx.shape()
 	tx.touch(r)
 }
@@ -496,6 +506,9 @@ func (tx *Tx) write(b *pebble.Batch, r *rec) {
 		if w.expire != w.indexed {
 			tx.writeExpiry(b, r)
 		}
+		if w.times.due != w.dueIndexed {
+			tx.writeFieldsDue(b, r)
+		}
 		val = nil
 		if w.kind != None {
 			tx.scratch = w.append(tx.scratch[:0])
@@ -573,7 +586,7 @@ func (tx *Tx) whole(fn func() error) error {
 		tx.db.publish(tx.withheld...)
 		return nil
 	}
-	tx.cleared = false
+	tx.cleared, tx.nextOverdue = false, nil
 	for _, r := range tx.dirty {
 		delete(tx.recs, r.key)
 	}

@@ -284,6 +284,8 @@ func (t *Txn) conflict(tx *Tx) bool {
 		case now.kind == None:
 		case now.kind != String && now.id != s.id:
 			return true
+		case tx.mayBeOverdue(now): // only their removal would tell which fields have expired
+			return true
 		case now.kind <= List || whole:
 			if now.seq > t.begun {
 				return true

@@ -1,0 +1,66 @@
+package e2e_test
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+// refusesFormatLevel starts a server that is too old for its cluster, which must end and say why.
+func (s *server) refusesFormatLevel() {
+	s.t.Helper()
+	s.spawn()
+	select {
+	case <-s.done:
+	case <-time.After(patience):
+		s.t.Fatalf("the released server still runs after %v\n%s", patience, s.log.tail(20))
+	}
+	if s.cmd = nil; s.wait == nil || !strings.Contains(s.log.tail(20), "the cluster has format level 3") {
+		s.t.Fatalf("the released server ends with %v\n%s", s.wait, s.log.tail(20))
+	}
+}
+
+// No field expires while a released server runs, whichever server is the primary. So the released
+// program can have back what this one has written. After the last upgrade fields do expire.
+func TestFieldExpiryAcrossReleases(t *testing.T) {
+	t.Parallel()
+	need(t, "redis-cli", "git")
+	released := releasedProgram(t)
+	c := &cluster{t: t}
+	join := func(program, roles string) *stored {
+		port := strconv.Itoa(freePorts(t, 1))
+		c.program = program
+		return &stored{server: c.join(roles, "--redis", "127.0.0.1:"+port), redisPort: port}
+	}
+	restart := func(s *stored, program string) {
+		s.stop()
+		s.program = program
+		s.start()
+	}
+	want := func(s *stored, lines, reply string) {
+		t.Helper()
+		eventually(t, fmt.Sprintf("%q gives %q", lines, reply), func() bool { return strings.HasPrefix(s.redis(lines), reply) })
+	}
+	const expire, refusal = "HEXPIREAT h 9999999999 FIELDS 1 a", "ERR hash fields can expire only when all servers are upgraded"
+	first := join(released, "controller,node,gateway")
+	second := join(released, "node,gateway") // a node holds the level down even while its lease has lapsed
+	restart(first, atollPath)
+	want(first, "HMSET h a 1", "OK") // which makes it the primary
+	want(first, expire, refusal)
+	restart(first, released)
+	want(first, "HGETALL h", "a 1")
+
+	restart(second, atollPath)
+	want(second, "HGETALL h", "a 1") // from the released primary
+	want(second, expire, refusal)
+
+	restart(first, atollPath)
+	want(second, expire, "1")
+	want(first, "HEXPIRETIME h FIELDS 1 a", "9999999999")
+	first.atoll("db", "check", "db0")
+	second.stop()
+	second.program = released
+	second.refusesFormatLevel()
+}

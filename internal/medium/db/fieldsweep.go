@@ -1,0 +1,148 @@
+package db
+
+import (
+	"bytes"
+	"encoding/binary"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// Overdue fields are removed by whoever looks at their hash, and by the sweeper. Any number may
+// expire at once, so both do a bounded part.
+const (
+	unitFields  = 128 // removed in a unit
+	sweepFields = 512 // removed in a turn of the sweeper, about
+)
+
+// expiredFields is findRow's step for a hash that may have overdue fields.
+func (tx *Tx) expiredFields(r *rec) *rec {
+	w, readOnly, asked := r.row, tx.db.version || tx.frozen, tx.asked
+	if !readOnly && tx.txn == nil && tx.removedFields < unitFields {
+		tx.removeOverdue(r)
+	}
+	if tx.allOverdue(w) {
+		if readOnly {
+			return &rec{key: r.key, row: &row{}}
+		}
+		if tx.txn == nil {
+			tx.db.census.expiredFields.Add(w.count)
+		}
+		tx.event('h', "hexpired", r)
+		tx.drop(r)
+		tx.event('g', "del", r)
+	}
+	tx.asked = asked
+	return r
+}
+
+// firstOverdue returns a storage key that no timeKey of a hash precedes. Starting there saves
+// stepping over the deletions of earlier fields.
+func (tx *Tx) firstOverdue(w *row) []byte {
+	key := w.timeKey(w.times.due, nil)
+	if bytes.HasPrefix(tx.nextOverdue, key) {
+		return tx.nextOverdue
+	}
+	return key
+}
+
+// removeOverdue removes as many overdue fields of a hash as the unit may, and notes when the next
+// is due.
+func (tx *Tx) removeOverdue(r *rec) {
+	w := r.row
+	var keys [][]byte
+	due := w.times.due
+	it := tx.walk(tx.firstOverdue(w), w.timesEnd(), false)
+	for it.next() {
+		if due = timeOfKey(it.key); due > tx.now {
+			break
+		}
+		if tx.removedFields == unitFields {
+			tx.nextOverdue = bytes.Clone(it.key)
+			break
+		}
+		keys = append(keys, bytes.Clone(it.key))
+		tx.removedFields++
+	}
+	it.close()
+	w.times.due = due
+	tx.touch(r)
+	for _, key := range keys {
+		at, field := key[9:17], key[17:]
+		tx.blind(append(collection(nil, prefixElement, w.timesID()), field...)).val = at // which saves reading it
+		tx.removeField(w, field)
+	}
+	if len(keys) > 0 {
+		tx.db.census.expiredFields.Add(int64(len(keys)))
+		tx.changed(r, 'h', "hexpired")
+	}
+}
+
+// sweepOverdueFields removes fields whose time has come and plans for the next.
+func (tx *Tx) sweepOverdueFields() {
+	var due [][]byte
+	it := tx.walk([]byte{prefixFieldsDue}, []byte{prefixFieldsDue + 1}, false)
+	for it.next() {
+		if at := int64(binary.BigEndian.Uint64(it.key[1:])); at > tx.now || len(due) == sweepKeys {
+			tx.db.sweepBy(at)
+			break
+		}
+		due = append(due, bytes.Clone(it.key[9:]))
+	}
+	it.close()
+	for removed := 0; len(due) > 0; removed += tx.removedFields {
+		if removed >= sweepFields {
+			tx.db.sweepBy(tx.now)
+			return
+		}
+		if tx.Unit(); !tx.mayBeOverdue(tx.find(due[0][0], due[0][1:]).row) || tx.removedFields == 0 {
+			due = due[1:]
+		}
+	}
+}
+
+// writeFieldsDue moves a hash's record in the index of those with expiring fields.
+func (tx *Tx) writeFieldsDue(b *pebble.Batch, r *rec) {
+	w := r.row
+	if w.dueIndexed != 0 {
+		if err := b.Delete(fieldsDueKey(w.dueIndexed, r.key), nil); err != nil {
+			tx.db.fail(err)
+		}
+	}
+	if w.times.due != 0 {
+		if err := b.Set(fieldsDueKey(w.times.due, r.key), nil, nil); err != nil {
+			tx.db.fail(err)
+		}
+		tx.db.sweepBy(w.times.due)
+	}
+	tx.db.census.indexed.moveHash(w.dueIndexed, w.times.due)
+	w.dueIndexed = w.times.due
+}
+
+// fieldsDueKey returns the key of the record that says when fields of the row under key are due.
+func fieldsDueKey(ms int64, key string) []byte {
+	return append(binary.BigEndian.AppendUint64([]byte{prefixFieldsDue}, uint64(ms)), key[1:]...)
+}
+
+// fieldsDueEnd returns the first storage key behind those of the hashes that are due.
+func (tx *Tx) fieldsDueEnd() []byte {
+	return binary.BigEndian.AppendUint64([]byte{prefixFieldsDue}, uint64(tx.now+1))
+}
+
+// overdueHashes returns how many hashes only a replay keeps from losing their last field, without
+// those whose own time has passed.
+func (tx *Tx) overdueHashes() (n int64) {
+	defer func(was bool) { tx.frozen = was }(tx.frozen)
+	tx.frozen = true
+	it := tx.walk([]byte{prefixFieldsDue}, tx.fieldsDueEnd(), false)
+	defer it.close()
+	for it.next() {
+		rows := tx.walkNames([]byte{prefixRow}, Bound{Name: it.key[9:]}, Bound{Name: it.key[9:]}, false)
+		if rows.next() {
+			if w, err := decodeRow(rows.val); err == nil && !tx.fieldPassed(w.expire) && tx.allOverdue(w) {
+				n++
+			}
+		}
+		rows.close()
+	}
+	return n
+}
