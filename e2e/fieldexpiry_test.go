@@ -60,6 +60,11 @@ func TestFieldExpiryAcrossReleases(t *testing.T) {
 	want(second, expire, "1")
 	want(first, "HEXPIRETIME h FIELDS 1 a", "9999999999")
 	first.atoll("db", "check", "db0")
+	for header, flag := range map[string]string{"REDIS0012": "--valkey=false", "VALKEY080": "--valkey"} {
+		if file := second.atoll("db", "export", "db0", "-", flag); !strings.HasPrefix(file, header) {
+			t.Errorf("with %s the export is %q", flag, file)
+		}
+	}
 	second.stop()
 	second.program = released
 	second.refusesFormatLevel()
