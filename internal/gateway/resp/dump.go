@@ -302,7 +302,10 @@ func (c *conn) transfer(tx *db.Tx, from, to []byte, name string, replace, away b
 		return
 	}
 	expire, _ := tx.Expires(db.None, from)
-	version := tx.Version(db.None, from)
+	var state db.KeyState
+	if away {
+		state = tx.State(from)
+	}
 	store := func(tx *db.Tx, split bool) bool {
 		if !replace && tx.Exists(db.None, to) {
 			return false
@@ -344,7 +347,7 @@ func (c *conn) transfer(tx *db.Tx, from, to []byte, name string, replace, away b
 		}
 		if err == nil && done && away { // it is there twice for a moment, but never lost
 			err = source.Update(ctx, func(tx *db.Tx) error {
-				if tx.Version(db.None, from) == version { // else what others have written stays
+				if tx.Unchanged(from, state) { // else what others have written stays
 					tx.Del(db.None, from)
 				}
 				return nil

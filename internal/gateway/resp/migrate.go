@@ -28,7 +28,8 @@ type migration struct {
 type migrant struct {
 	name, payload []byte
 	ttl           int64
-	version       uint64
+	kind          db.Kind
+	state         db.KeyState
 	arrived       bool
 }
 
@@ -100,7 +101,10 @@ func (c *conn) migrateKeys(tx *db.Tx, a [][]byte) {
 			c.err(err)
 			return
 		}
-		k := migrant{name: bytes.Clone(key), payload: p, version: tx.Version(db.None, key)}
+		k := migrant{name: bytes.Clone(key), payload: p, kind: tx.Kind(key)}
+		if !m.copy {
+			k.state = tx.State(key)
+		}
 		if expiry != 0 {
 			k.ttl = max(expiry-tx.Now(), 1)
 		}
@@ -196,9 +200,13 @@ func (m *migration) remove(ctx context.Context, d *db.DB) (changed []byte, err e
 			if !k.arrived || !tx.Exists(db.None, k.name) {
 				continue
 			}
-			// The version misses changes of consumer groups, and the payload that the target is this database.
-			p, err := payloadOf(tx, d.Split(), k.name)
-			if err == nil && tx.Version(db.None, k.name) == k.version && bytes.Equal(p, k.payload) {
+			// The state misses changes of consumer groups, and the payload that the target is this database.
+			same := tx.Kind(k.name) == k.kind && tx.Unchanged(k.name, k.state)
+			if same && k.kind != db.Hash { // whose payload loses the fields that expire
+				p, err := payloadOf(tx, d.Split(), k.name)
+				same = err == nil && bytes.Equal(p, k.payload)
+			}
+			if same {
 				tx.Del(tx.Kind(k.name), k.name)
 			} else if changed == nil {
 				changed = k.name
