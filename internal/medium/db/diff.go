@@ -56,6 +56,9 @@ func differences(ctx context.Context, from, to *DB, changes chan<- Change) error
 		defer db.readers.Done()
 	}
 	return pebblefs.Diff(ctx, from.index.DB, to.index.DB, prefixRow, func(key, was, is []byte) bool {
+		if onlyDueDiffers(was, is) {
+			return true
+		}
 		select {
 		case changes <- Change{Name: bytes.Clone(key[2:]), Old: kindOf(was), New: kindOf(is)}:
 			return true

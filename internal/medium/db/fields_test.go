@@ -239,3 +239,28 @@ func TestFieldExpiryConflicts(t *testing.T) {
 		}
 	}
 }
+
+// A hash whose field was prolonged is looked at again at the old time, which changes nothing.
+func TestDiffIgnoresWhenFieldsAreDue(t *testing.T) {
+	var now atomic.Int64
+	now.Store(1000)
+	from, to := openOn(t, vfs.NewMem(), db.Options{Clock: func() int64 { return 1000 }}), openOn(t, vfs.NewMem(), db.Options{Clock: now.Load})
+	for _, d := range []*db.DB{from, to} {
+		update(t, d, func(tx *db.Tx) error {
+			_, e1 := tx.HSetUntil(b("prolonged"), b("a"), raw("v"), 2000)
+			_, e2 := tx.HExpire(b("prolonged"), b("a"), 9000)
+			_, e3 := tx.HSetUntil(b("shrunk"), b("a"), raw("v"), 2000)
+			_, e4 := tx.HSetUntil(b("shrunk"), b("b"), raw("v"), 9000)
+			return errors.Join(e1, e2, e3, e4)
+		})
+	}
+	now.Store(2000)
+	update(t, to, func(tx *db.Tx) error {
+		return errors.Join(tx.CheckKind(db.Hash, b("prolonged")), tx.CheckKind(db.Hash, b("shrunk")))
+	})
+	var changed []string
+	err := db.Diff(ctx, from, to, func(c db.Change) bool { changed = append(changed, string(c.Name)); return true })
+	if err != nil || !slices.Equal(changed, []string{"shrunk"}) {
+		t.Errorf("%q changed, %v", changed, err)
+	}
+}

@@ -77,6 +77,20 @@ func (tx *Tx) removeOverdue(r *rec) {
 	}
 }
 
+// onlyDueDiffers reports whether two stored rows are the same but for when fields are due, which
+// removeOverdue also changes when it finds none.
+func onlyDueDiffers(was, is []byte) bool {
+	if len(was) == 0 || len(is) == 0 || was[0]&is[0]&fieldsExpire == 0 {
+		return false
+	}
+	var a, b row
+	if a.decode(was, false) != nil || b.decode(is, false) != nil {
+		return false
+	}
+	a.times.due = b.times.due
+	return bytes.Equal(a.append(nil), is)
+}
+
 // sweepOverdueFields removes fields whose time has come and plans for the next.
 func (tx *Tx) sweepOverdueFields() {
 	var due [][]byte
