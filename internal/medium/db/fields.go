@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/atollstore/atoll/internal/atoll"
 )
@@ -99,6 +100,7 @@ func (tx *Tx) setFieldTime(w *row, field []byte, at int64) {
 	if at == 0 {
 		if tx.del(e); t.count == 0 {
 			*t = fieldTimes{}
+			tx.forgetTimeRanks(w)
 		}
 		return
 	}
@@ -253,20 +255,58 @@ func (tx *Tx) eachField(w *row, low, high Bound, back bool, fn func(name []byte,
 
 // length returns how many elements a collection has, without overdue fields.
 func (tx *Tx) length(w *row) int64 {
-	n := w.count
-	if tx.mayBeOverdue(w) {
-		it := tx.walk(tx.firstOverdue(w), w.timeKey(tx.now+1, nil), false)
-		defer it.close()
-		for it.next() {
-			n--
+	if !tx.mayBeOverdue(w) {
+		return w.count
+	}
+	end := w.timeKey(tx.now+1, nil)
+	var overdue int64
+	it := tx.walk(tx.firstOverdue(w), end, false)
+	for (overdue <= rankFar || !tx.hasRanks()) && it.next() {
+		overdue++
+	}
+	it.close()
+	if overdue > rankFar && tx.hasRanks() {
+		overdue = tx.before(prefixScore, &row{id: w.timesID()}, string(end[9:]))
+	}
+	return w.count - overdue
+}
+
+// hasRanks reports whether DB.ranks describes what tx sees.
+func (tx *Tx) hasRanks() bool { return tx.txn == nil && !tx.frozen }
+
+// forgetTimeRanks frees the ranks that length may have made of a hash's times.
+func (tx *Tx) forgetTimeRanks(w *row) {
+	if tx.hasRanks() && len(tx.db.ranks) > 0 {
+		delete(tx.db.ranks, string(collection(nil, prefixScore, w.timesID())))
+	}
+}
+
+// drawFields returns n living fields of a large hash in their order. It draws again after an
+// overdue one, so most fields must live.
+func (tx *Tx) drawFields(w *row, n int, rng *rand.Rand) (names [][]byte, values []Value) {
+	drawn := make(map[int64]bool)
+	for len(names) < n && tx.db.Err() == nil {
+		if rank := rng.Int64N(w.count); !drawn[rank] {
+			drawn[rank] = true
+			if name := tx.nameAt(prefixElement, w, rank); !tx.overdue(w, name) {
+				names = append(names, name)
+			}
 		}
 	}
-	return n
+	slices.SortFunc(names, bytes.Compare)
+	for _, name := range names {
+		values = append(values, tx.element(w, name).val)
+	}
+	return names, values
 }
 
 // randomFields is Random for a hash that may have overdue fields.
 func (tx *Tx) randomFields(w *row, n int, rng *rand.Rand) (names [][]byte, values []Value) {
-	pick, i := choose(int(tx.length(w)), n, rng), 0
+	living := tx.length(w)
+	if w.count > rankFar && int64(n) < living/(2*rankBlock)+2 && 2*living >= w.count && tx.hasRanks() {
+		return tx.drawFields(w, n, rng)
+	}
+	pick, i := choose(int(living), n, rng), 0
 	tx.eachField(w, Bound{}, Bound{}, false, func(name []byte, v Value, _ int64) bool {
 		if len(pick) > 0 && i == pick[0] {
 			names, values, pick = append(names, name), append(values, v), pick[1:]

@@ -356,6 +356,7 @@ func (tx *Tx) drop(r *rec) {
 	}
 	if w.times.count > 0 {
 		tx.litter(w.timesID(), ZSet, w.times.count)
+		tx.forgetTimeRanks(w)
 	}
 	tx.counters.keys[w.kind]--
 	*w = row{indexed: w.indexed, dueIndexed: w.dueIndexed, whole: true}
