@@ -56,6 +56,9 @@ func differences(ctx context.Context, from, to *DB, changes chan<- Change) error
 		defer db.readers.Done()
 	}
 	return pebblefs.Diff(ctx, from.index.DB, to.index.DB, prefixRow, func(key, was, is []byte) bool {
+		if onlyDueDiffers(was, is) {
+			return true
+		}
 		select {
 		case changes <- Change{Name: bytes.Clone(key[2:]), Old: kindOf(was), New: kindOf(is)}:
 			return true
@@ -70,7 +73,7 @@ func kindOf(row []byte) Kind {
 	if len(row) == 0 {
 		return None
 	}
-	return Kind(row[0] &^ expires)
+	return Kind(row[0] &^ (expires | fieldsExpire))
 }
 
 // beginRead makes what turns have changed durable, and the caller one of db.readers.
