@@ -321,19 +321,41 @@ func describe(e *expr) variable {
 		}
 		return variable{"field", "?"}
 	case exprAnd, exprOr:
-		if alwaysIs(e.left, e.kind == exprAnd) {
+		if reachesRight(e, 0) {
 			return describe(e.right)
 		}
 	}
 	return variable{}
 }
 
-// alwaysIs reports whether an expression such as "x or true" ends in a constant that fixes its truth.
-func alwaysIs(e *expr, truth bool) bool {
-	for e = withoutParens(e); e.kind == exprOr && truth || e.kind == exprAnd && !truth; {
-		e = withoutParens(e.right)
+// Lua names the value of an "and" or "or" by its right side, if that is reached when every test
+// on the way jumps. A constant that cannot jump has no test.
+
+// maxNamedDepth is how deep a condition is followed for a name.
+const maxNamedDepth = 200
+
+// reachesRight reports whether that path leads to the right side of an "and" or "or".
+func reachesRight(e *expr, depth int) bool {
+	if depth > maxNamedDepth {
+		return false
 	}
-	return e.kind == exprConstant && e.value.Truth() == truth
+	leavesOn := e.kind == exprOr
+	return truthOnJumps(e.left, leavesOn, depth+1) != leavesOn
+}
+
+// truthOnJumps returns the truth of a condition on that path, if its last test jumps on jumpsOn.
+func truthOnJumps(e *expr, jumpsOn bool, depth int) bool {
+	switch e = withoutParens(e); {
+	case e.kind == exprConstant:
+		return e.value.Truth()
+	case e.kind == exprUnary && e.op == opNot:
+		return !truthOnJumps(e.left, !jumpsOn, depth+1)
+	case e.kind != exprAnd && e.kind != exprOr:
+		return jumpsOn
+	case reachesRight(e, depth):
+		return truthOnJumps(e.right, jumpsOn, depth+1)
+	}
+	return e.kind == exprOr
 }
 
 // nameOperands records the names of the last instruction's operands.

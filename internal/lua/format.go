@@ -164,6 +164,8 @@ func (d directive) float(f float64) string {
 		_, suffix, _ := strings.Cut(strconv.FormatFloat(magnitude, 'e', precision, 64), "e")
 		if exponent, _ := strconv.Atoi(suffix); -4 <= exponent && exponent <= precision {
 			style, precision = 'f', precision-exponent
+		} else if exponent == precision+1 && magnitude < math.Pow10(exponent) {
+			precision = 0 // glibc drops them when rounding has changed the style
 		}
 	}
 	digits := strconv.FormatFloat(magnitude, style, precision, 64)

@@ -70,6 +70,23 @@ func TestResults(t *testing.T) {
 	}
 }
 
+// The results are those of Redis 7.0.15 with glibc.
+func TestNamesAndRounding(t *testing.T) {
+	for condition, named := range map[string]bool{
+		"1 and b": true, "not 1 or b": true, "b < 3 and 3 or b": true, "b and b or b": true, "(b or b) and b": true,
+		"1 or b": false, "b == 1 or b": false, "b or b or b": false, "b or 1 and b": false, "b and b and b": false,
+	} {
+		_, err := run(limitedState(1e7), "local b = 2 return ("+condition+").x")
+		if err == nil || strings.Contains(err.Error(), "local 'b'") != named {
+			t.Errorf("%s: %v", condition, err)
+		}
+	}
+	const want = "1.e+02 1.0e+02 10. 1.0e+03"
+	if have, err := run(limitedState(1e7), "return ('%#.2g %#.2g %#.2g %#.2g'):format(99.8, 100, 9.99, 999)"); have != want {
+		t.Errorf("%q, %v; want %q", have, err, want)
+	}
+}
+
 // Every recursion ends with an error that scripts can catch, and the state stays usable.
 func TestRecursionIsBounded(t *testing.T) {
 	s := limitedState(1e8)
