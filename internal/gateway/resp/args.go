@@ -1,6 +1,7 @@
 package resp
 
 import (
+	"bytes"
 	"math"
 	"strconv"
 
@@ -51,5 +52,19 @@ func parseFloat(a []byte) (float64, bool) {
 		}
 	}
 	f, err := strconv.ParseFloat(string(a), 64)
+	if err != nil && bytes.ContainsAny(a, "xX") { // C needs no exponent in hexadecimal
+		f, err = strconv.ParseFloat(string(a)+"p0", 64)
+	}
 	return f, !math.IsNaN(f) && (err == nil || math.IsInf(f, 0))
 }
+
+// parseLooseFloat also takes spaces in front, and nothing for 0, as Redis does in ranges and SORT.
+func parseLooseFloat(a []byte) (float64, bool) {
+	if len(a) == 0 {
+		return 0, true
+	}
+	return parseFloat(bytes.TrimLeft(a, cSpaces))
+}
+
+// cSpaces are what C skips in front of a number.
+const cSpaces = " \t\n\v\f\r"

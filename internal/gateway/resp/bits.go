@@ -80,31 +80,29 @@ func eachWindow(tx *db.Tx, key []byte, from, to int64, fn func(s []byte, base, f
 func (c *conn) bitRange(a [][]byte, n int, strict bool) (from, to int64, ok bool) {
 	unit, total := int64(8), int64(n)
 	start, stop := int64(0), int64(-1)
-	if len(a) > 2 {
-		switch {
-		case is(a[2], "bit"):
-			unit, total = 1, int64(n)*8
-		case !is(a[2], "byte"):
-			c.fail(msgSyntax)
-			return 0, 0, false
-		}
-	}
 	if len(a) > 3 {
 		c.fail(msgSyntax)
 		return 0, 0, false
 	}
+	badUnit := len(a) > 2 && !is(a[2], "bit") && !is(a[2], "byte")
 	if len(a) > 0 {
 		if start, ok = c.integer(a[0]); !ok {
 			return 0, 0, false
 		}
 	}
-	if len(a) > 1 {
+	if len(a) > 1 && (strict || !badUnit) {
 		if stop, ok = c.integer(a[1]); !ok {
 			return 0, 0, false
 		}
 	}
-	if strict && start < 0 && stop < 0 && start > stop {
+	switch {
+	case strict && start < 0 && stop < 0 && start > stop:
 		return 0, 0, true
+	case badUnit:
+		c.fail(msgSyntax)
+		return 0, 0, false
+	case len(a) > 2 && is(a[2], "bit"):
+		unit, total = 1, int64(n)*8
 	}
 	if start < 0 {
 		start = max(start+total, 0)
@@ -138,6 +136,10 @@ func (c *conn) bitcount(tx *db.Tx, a [][]byte) {
 	if !ok {
 		return
 	}
+	if n == 0 && !tx.Exists(db.String, a[1]) {
+		c.int(0)
+		return
+	}
 	if len(a) == 3 {
 		c.fail(msgSyntax)
 		return
@@ -161,12 +163,16 @@ func (c *conn) bitpos(tx *db.Tx, a [][]byte) {
 	if !ok {
 		return
 	}
+	if n == 0 && !tx.Exists(db.String, a[1]) {
+		c.int(-int64(want))
+		return
+	}
 	from, to, ok := c.bitRange(a[3:], int(n), false)
 	if !ok {
 		return
 	}
 	found := int64(-1)
-	if want == 0 && (len(a) < 5 && from < to || !tx.Exists(db.String, a[1])) { // beyond the end there are zeros
+	if want == 0 && len(a) < 5 && from < to { // beyond the end there are zeros
 		found = n * 8
 	}
 	eachWindow(tx, a[1], from, to, func(s []byte, base, from, to int64) bool {

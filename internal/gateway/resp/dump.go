@@ -254,7 +254,12 @@ func (c *conn) move(tx *db.Tx, a [][]byte) {
 
 // numberOf returns the name of a database given by number.
 func (c *conn) numberOf(a []byte) (name string, ok bool) {
-	if _, ok = c.integer(a); !ok {
+	n, ok := c.integer(a)
+	if !ok {
+		return "", false
+	}
+	if n != int64(int32(n)) {
+		c.fail("ERR value is out of range, value must between -2147483648 and 2147483647")
 		return "", false
 	}
 	if name, ok = selected(a); !ok {

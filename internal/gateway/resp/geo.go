@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/atollstore/atoll/internal/medium/db"
 )
@@ -54,7 +55,7 @@ func (c *conn) point(a [][]byte) (p geoPoint, ok bool) {
 		return p, false
 	}
 	if math.Abs(p.lon) > 180 || math.Abs(p.lat) > geoMaxLat {
-		c.fail(fmt.Sprintf("ERR invalid longitude,latitude pair %f,%f", p.lon, p.lat))
+		c.fail("ERR invalid longitude,latitude pair " + strings.NewReplacer("+Inf", "inf", "Inf", "inf").Replace(fmt.Sprintf("%f,%f", p.lon, p.lat)))
 		return p, false
 	}
 	return p, true

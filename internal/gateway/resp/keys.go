@@ -336,23 +336,6 @@ func (c *conn) rename(tx *db.Tx, a [][]byte) {
 }
 
 func (c *conn) expire(tx *db.Tx, a [][]byte) {
-	n, ok := c.integer(a[2])
-	if !ok {
-		return
-	}
-	name := c.nameOf(a)
-	unit, base := int64(1000), tx.Now()
-	if name[0] == 'p' {
-		unit = 1
-	}
-	if name[len(name)-1] == 't' {
-		base = 0
-	}
-	if n > math.MaxInt64/unit || n < math.MinInt64/unit || n > 0 && n*unit > math.MaxInt64-base {
-		c.fail("ERR invalid expire time in '" + name + "' command")
-		return
-	}
-	at := max(n*unit+base, 1)
 	var nx, xx, gt, lt bool
 	for _, o := range a[3:] {
 		switch {
@@ -377,6 +360,23 @@ func (c *conn) expire(tx *db.Tx, a [][]byte) {
 		c.fail("ERR GT and LT options at the same time are not compatible")
 		return
 	}
+	n, ok := c.integer(a[2])
+	if !ok {
+		return
+	}
+	name := c.nameOf(a)
+	unit, base := int64(1000), tx.Now()
+	if name[0] == 'p' {
+		unit = 1
+	}
+	if name[len(name)-1] == 't' {
+		base = 0
+	}
+	if n > math.MaxInt64/unit || n < math.MinInt64/unit || n > 0 && n*unit > math.MaxInt64-base {
+		c.fail("ERR invalid expire time in '" + name + "' command")
+		return
+	}
+	at := max(n*unit+base, 1)
 	old, there := tx.Expires(db.None, a[1])
 	if !there || nx && old != 0 || xx && old == 0 || gt && (old == 0 || at <= old) || lt && old != 0 && at >= old {
 		c.int(0)

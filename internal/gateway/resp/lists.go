@@ -2,6 +2,7 @@ package resp
 
 import (
 	"bytes"
+	"math"
 
 	"github.com/atollstore/atoll/internal/medium/db"
 )
@@ -107,11 +108,11 @@ func (c *conn) popSome(tx *db.Tx, key []byte, left bool, n int64) {
 func (c *conn) llen(tx *db.Tx, a [][]byte) { c.length(tx, db.List, a[1]) }
 
 func (c *conn) lindex(tx *db.Tx, a [][]byte) {
-	if _, err := tx.Len(db.List, a[1]); err != nil {
+	if n, err := tx.Len(db.List, a[1]); err != nil {
 		c.err(err)
-		return
-	}
-	if i, ok := c.integer(a[2]); ok {
+	} else if n == 0 {
+		c.null()
+	} else if i, ok := c.integer(a[2]); ok {
 		v, _ := tx.Index(a[1], i)
 		c.value(v)
 	}
@@ -178,7 +179,7 @@ func (c *conn) lrem(tx *db.Tx, a [][]byte) {
 	if !ok {
 		return
 	}
-	removed, err := tx.Remove(a[1], n, a[3])
+	removed, err := tx.Remove(a[1], max(n, -math.MaxInt64), a[3])
 	if err != nil {
 		c.err(err)
 		return
@@ -207,12 +208,12 @@ func (c *conn) lpos(tx *db.Tx, a [][]byte) {
 			c.fail(msgSyntax)
 			return
 		}
-		n, ok := c.integer(a[i+1])
-		if !ok {
-			return
-		}
-		switch o := a[i]; {
-		case is(o, "rank"):
+		switch n, ok := db.ParseInt(a[i+1]); {
+		case is(a[i], "rank"):
+			if !ok {
+				c.fail(msgInt)
+				return
+			}
 			if rank = n; n == 0 {
 				c.fail("ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list")
 				return
@@ -221,13 +222,13 @@ func (c *conn) lpos(tx *db.Tx, a [][]byte) {
 				c.fail(msgRange)
 				return
 			}
-		case is(o, "count"):
-			if count = n; n < 0 {
+		case is(a[i], "count"):
+			if count = n; !ok || n < 0 {
 				c.fail("ERR COUNT can't be negative")
 				return
 			}
-		case is(o, "maxlen"):
-			if limit = n; n < 0 {
+		case is(a[i], "maxlen"):
+			if limit = n; !ok || n < 0 {
 				c.fail("ERR MAXLEN can't be negative")
 				return
 			}
@@ -319,7 +320,11 @@ func (c *conn) lmove(tx *db.Tx, a [][]byte) {
 		}
 		return
 	}
-	c.block(tx, a, a[1:2], a[len(a)-1], db.List, try, c.null)
+	none := c.nullArray
+	if c.multi != nil {
+		none = c.null
+	}
+	c.block(tx, a, a[1:2], a[len(a)-1], db.List, try, none)
 }
 
 func (c *conn) blpop(tx *db.Tx, a [][]byte) {
@@ -393,13 +398,17 @@ func (c *conn) popCount(a [][]byte) (int64, bool) {
 	if len(a) == 0 {
 		return 1, true
 	}
-	if len(a) != 2 || !is(a[0], "count") {
+	if len(a) < 2 || !is(a[0], "count") {
 		c.fail(msgSyntax)
 		return 0, false
 	}
 	n, ok := db.ParseInt(a[1])
 	if !ok || n <= 0 {
 		c.fail("ERR count should be greater than 0")
+		return 0, false
+	}
+	if len(a) > 2 {
+		c.fail(msgSyntax)
 		return 0, false
 	}
 	return n, true

@@ -223,7 +223,7 @@ func (c *conn) keysAndMore(a [][]byte, command string) (keys, more [][]byte, ok 
 		return nil, nil, false
 	}
 	if n > int64(len(a)-1) {
-		if command == "" {
+		if c.last == "sintercard" {
 			c.fail("ERR Number of keys can't be greater than number of args")
 		} else {
 			c.fail(msgSyntax)
@@ -251,18 +251,18 @@ func (c *conn) sintercard(tx *db.Tx, a [][]byte) {
 }
 
 // cardLimit reads the option LIMIT of SINTERCARD and ZINTERCARD.
-func (c *conn) cardLimit(a [][]byte) (int, bool) {
-	if len(a) == 0 {
-		return 0, true
+func (c *conn) cardLimit(a [][]byte) (limit int, ok bool) {
+	for ; len(a) > 0; a = a[2:] {
+		if len(a) < 2 || !is(a[0], "limit") {
+			c.fail(msgSyntax)
+			return 0, false
+		}
+		n, ok := db.ParseInt(a[1])
+		if !ok || n < 0 {
+			c.fail("ERR LIMIT can't be negative")
+			return 0, false
+		}
+		limit = int(n)
 	}
-	if len(a) != 2 || !is(a[0], "limit") {
-		c.fail(msgSyntax)
-		return 0, false
-	}
-	n, ok := db.ParseInt(a[1])
-	if !ok || n < 0 {
-		c.fail("ERR LIMIT can't be negative")
-		return 0, false
-	}
-	return int(n), true
+	return limit, true
 }

@@ -84,14 +84,14 @@ func (c *conn) sort(tx *db.Tx, a [][]byte) {
 				}
 			}
 			if !o.alpha && len(it.text) > 0 {
-				if it.weight, ok = parseFloat(it.text); !ok {
+				if it.weight, ok = parseLooseFloat(it.text); !ok {
 					c.fail("ERR One or more scores can't be converted into double")
 					return
 				}
 			}
 		}
 		sort.SliceStable(items, func(i, j int) bool { return o.less(&items[i], &items[j]) })
-	} else if kind == db.ZSet && o.desc { // in the set's own order
+	} else if o.desc && (kind != db.Set || o.store != nil || c.fd < 0) { // in its own order, which Redis's sets have only there
 		for i, j := 0, len(items)-1; i < j; i, j = i+1, j-1 {
 			items[i], items[j] = items[j], items[i]
 		}

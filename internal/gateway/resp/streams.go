@@ -35,11 +35,14 @@ const msgStreamID = "ERR Invalid stream ID specified as stream command argument"
 // parseID reads an id whose second part may be missing, and then is seq.
 func parseID(a []byte, seq uint64) (id db.StreamID, whole, ok bool) {
 	ms, rest, whole := bytes.Cut(a, []byte("-"))
+	part := func(p []byte) (uint64, error) {
+		return strconv.ParseUint(string(bytes.TrimPrefix(bytes.TrimLeft(p, cSpaces), []byte("+"))), 10, 64)
+	}
 	var err1, err2 error
-	id.Ms, err1 = strconv.ParseUint(string(ms), 10, 64)
+	id.Ms, err1 = part(ms)
 	id.Seq = seq
 	if whole {
-		id.Seq, err2 = strconv.ParseUint(string(rest), 10, 64)
+		id.Seq, err2 = part(rest)
 	}
 	return id, whole, err1 == nil && err2 == nil
 }
@@ -455,6 +458,10 @@ func (c *conn) readingArgs(a [][]byte) (r reading, ids [][]byte, ok bool) {
 	for i := 1; i < len(a); i++ {
 		switch o := a[i]; {
 		case is(o, "block") && i+1 < len(a):
+			if c.fd < 0 {
+				c.fail("ERR " + string(a[0]) + " command is not allowed with BLOCK option from scripts")
+				return r, nil, false
+			}
 			i++
 			ms, ok := db.ParseInt(a[i])
 			if !ok || ms > 1e12 {
@@ -477,11 +484,7 @@ func (c *conn) readingArgs(a [][]byte) (r reading, ids [][]byte, ok bool) {
 		case is(o, "streams") && i+1 < len(a):
 			rest := a[i+1:]
 			if len(rest)%2 != 0 {
-				name := "XREAD"
-				if group {
-					name = "XREADGROUP"
-				}
-				c.fail("ERR Unbalanced " + name + " list of streams: for each stream key an ID or '$' must be specified.")
+				c.fail("ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.")
 				return r, nil, false
 			}
 			if group && r.group == nil {
@@ -561,10 +564,6 @@ func (c *conn) xread(tx *db.Tx, a [][]byte) {
 		if !c.read(tx, &r) {
 			c.nullArray()
 		}
-		return
-	}
-	if c.fd < 0 {
-		c.fail("ERR " + c.last + " command is not allowed with BLOCK option from scripts")
 		return
 	}
 	r.group, r.consumer = bytes.Clone(r.group), bytes.Clone(r.consumer)

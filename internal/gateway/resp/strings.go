@@ -72,46 +72,36 @@ func (c *conn) expiry(tx *db.Tx, a []byte, unit int64, absolute bool, name strin
 
 // timing is what SET and GETEX say about a key's expiry.
 type timing struct {
-	at            int64
-	given, keep   bool
-	persist, stop bool
+	option string // in lower case; "" if there is none
+	arg    []byte // of the last one
 }
 
-// timing reads one option about expiry at a[i]; it returns the index after it, or i
-// if there is none.
-func (c *conn) timing(tx *db.Tx, a [][]byte, i int, t *timing) int {
-	var unit int64
-	absolute := false
-	switch o := a[i]; {
-	case is(o, "ex"):
-		unit = 1000
-	case is(o, "px"):
-		unit = 1
-	case is(o, "exat"):
-		unit, absolute = 1000, true
-	case is(o, "pxat"):
-		unit, absolute = 1, true
-	case is(o, "keepttl") && is(a[0], "set"):
-		t.keep = true
-	case is(o, "persist") && is(a[0], "getex"):
-		t.persist = true
-	default:
-		return i
+// take reads one option about expiry at the beginning of a, and returns of how many arguments it
+// is; 0 if there is none. plain is the command's option without an argument.
+func (t *timing) take(a [][]byte, plain string) int {
+	for _, option := range [...]string{"ex", "px", "exat", "pxat", plain} {
+		switch {
+		case !is(a[0], option) || t.option != "" && t.option != option:
+		case option == plain:
+			t.option = option
+			return 1
+		case len(a) > 1:
+			t.option, t.arg = option, a[1]
+			return 2
+		}
 	}
-	if t.given || unit != 0 && i+1 == len(a) {
-		return i // a second one: an error of syntax
+	return 0
+}
+
+// expiryOf returns when a key is to expire, 0 for never, or answers with an error.
+func (c *conn) expiryOf(tx *db.Tx, t timing, name string) (int64, bool) {
+	switch t.option {
+	case "ex", "exat":
+		return c.expiry(tx, t.arg, 1000, t.option == "exat", name)
+	case "px", "pxat":
+		return c.expiry(tx, t.arg, 1, t.option == "pxat", name)
 	}
-	t.given = true
-	if unit == 0 {
-		return i + 1
-	}
-	name := "set"
-	if is(a[0], "getex") {
-		name = "getex"
-	}
-	at, ok := c.expiry(tx, a[i+1], unit, absolute, name)
-	t.at, t.stop = at, !ok
-	return i + 2
+	return 0, true
 }
 
 func (c *conn) setString(tx *db.Tx, a [][]byte) {
@@ -126,19 +116,21 @@ func (c *conn) setString(tx *db.Tx, a [][]byte) {
 		case is(o, "get"):
 			get = true
 		default:
-			next := c.timing(tx, a, i, &t)
-			if t.stop {
-				return
-			}
-			if next == i {
+			n := t.take(a[i:], "keepttl")
+			if n == 0 {
 				c.fail(msgSyntax)
 				return
 			}
-			i = next
+			i += n
 			continue
 		}
 		i++
 	}
+	at, ok := c.expiryOf(tx, t, "set")
+	if !ok {
+		return
+	}
+	keep := t.option == "keepttl"
 	var old db.Value
 	if get {
 		var err error
@@ -153,13 +145,13 @@ func (c *conn) setString(tx *db.Tx, a [][]byte) {
 	}
 	if done {
 		if c.long.came == nil {
-			tx.Set(a[1], db.Raw(a[2]), t.keep)
-		} else if tx.SetDraft(a[1], c.long.came, a[2], t.keep) != nil {
+			tx.Set(a[1], db.Raw(a[2]), keep)
+		} else if tx.SetDraft(a[1], c.long.came, a[2], keep) != nil {
 			c.fail(msgDraftLost)
 			return
 		}
-		if t.at != 0 {
-			tx.Expire(db.String, a[1], t.at)
+		if at != 0 {
+			tx.Expire(db.String, a[1], at)
 		}
 	}
 	switch {
@@ -225,12 +217,9 @@ func (c *conn) getdel(tx *db.Tx, a [][]byte) {
 
 func (c *conn) getex(tx *db.Tx, a [][]byte) {
 	var t timing
-	if len(a) > 2 {
-		next := c.timing(tx, a, 2, &t)
-		if t.stop {
-			return
-		}
-		if next != len(a) {
+	for rest := a[2:]; len(rest) > 0; {
+		n := t.take(rest, "persist")
+		if rest = rest[n:]; n == 0 {
 			c.fail(msgSyntax)
 			return
 		}
@@ -240,8 +229,12 @@ func (c *conn) getex(tx *db.Tx, a [][]byte) {
 		c.err(err)
 		return
 	}
-	if v != nil && t.given {
-		tx.Expire(db.String, a[1], t.at)
+	if v != nil && t.option != "" {
+		at, ok := c.expiryOf(tx, t, "getex")
+		if !ok {
+			return
+		}
+		tx.Expire(db.String, a[1], at)
 	}
 	c.value(v)
 }
@@ -419,6 +412,12 @@ func (c *conn) setrange(tx *db.Tx, a [][]byte) {
 }
 
 func (c *conn) lcs(tx *db.Tx, a [][]byte) {
+	v1, err1 := tx.Get(a[1])
+	v2, err2 := tx.Get(a[2])
+	if err1 != nil || err2 != nil {
+		c.fail("ERR The specified keys must contain string values")
+		return
+	}
 	var length, idx, withLen bool
 	var least int64
 	for i := 3; i < len(a); i++ {
@@ -442,12 +441,6 @@ func (c *conn) lcs(tx *db.Tx, a [][]byte) {
 	}
 	if length && idx {
 		c.fail("ERR If you want both the length and indexes, please just use IDX.")
-		return
-	}
-	v1, err1 := tx.Get(a[1])
-	v2, err2 := tx.Get(a[2])
-	if err1 != nil || err2 != nil {
-		c.fail("ERR The specified keys must contain string values")
 		return
 	}
 	x, y := v1.Text(), v2.Text()

@@ -232,7 +232,7 @@ func (c *conn) scoreEnd(a []byte) (s db.Score, open, ok bool) {
 	if open = len(a) > 0 && a[0] == '('; open {
 		a = a[1:]
 	}
-	f, ok := parseFloat(a)
+	f, ok := parseLooseFloat(a)
 	if !c.db.DB.Split() {
 		return db.FloatScore(f), open, ok
 	}
@@ -354,7 +354,6 @@ func (c *conn) rangeOptions(name string, a [][]byte) (q zquery, ok bool) {
 	case "zrangebylex", "zrevrangebylex":
 		q.by, q.back = 'l', name[1:4] == "rev"
 	}
-	limited := false
 	for i := 0; i < len(a); i++ {
 		switch o := a[i]; {
 		case is(o, "withscores") && name != "zrangestore":
@@ -363,7 +362,6 @@ func (c *conn) rangeOptions(name string, a [][]byte) (q zquery, ok bool) {
 			if q.offset, q.limit, ok = c.ends(a[i+1], a[i+2]); !ok {
 				return q, false
 			}
-			limited = true
 			i += 2
 		case is(o, "rev") && general:
 			q.back = true
@@ -376,7 +374,9 @@ func (c *conn) rangeOptions(name string, a [][]byte) (q zquery, ok bool) {
 			return q, false
 		}
 	}
-	if limited && q.by == 'r' {
+	if q.by == 'r' && q.limit == -1 { // which Redis takes for no LIMIT
+		q.offset = 0
+	} else if q.by == 'r' {
 		c.fail("ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX")
 		return q, false
 	}
@@ -580,6 +580,9 @@ func (c *conn) zcombine(tx *db.Tx, a [][]byte) {
 	if !ok {
 		return
 	}
+	if !c.areSources(tx, keys) {
+		return
+	}
 	o, ok := c.combineOptions(more, len(keys), name[1] != 'd', !store)
 	if !ok {
 		return
@@ -651,6 +654,17 @@ func (c *conn) combineOptions(a [][]byte, keys int, weigh, scores bool) (o combi
 		return o, false
 	}
 	return o, true
+}
+
+// areSources reports whether no key holds another type than a set or a sorted set, and answers if one does.
+func (c *conn) areSources(tx *db.Tx, keys [][]byte) bool {
+	for _, key := range keys {
+		if kind := tx.Kind(key); kind != db.None && kind != db.Set && kind != db.ZSet && !c.db.DB.Split() {
+			c.fail(msgType)
+			return false
+		}
+	}
+	return true
 }
 
 // source reads a set or sorted set; the members of a set have the score 1.
@@ -761,7 +775,7 @@ func (c *conn) aggregate(how byte, a, b db.Score) db.Score {
 
 func (c *conn) zintercard(tx *db.Tx, a [][]byte) {
 	keys, more, ok := c.keysAndMore(a[1:], "zintercard")
-	if !ok {
+	if !ok || !c.areSources(tx, keys) {
 		return
 	}
 	limit, ok := c.cardLimit(more)

@@ -6,6 +6,7 @@ import (
 	"math"
 	"math/big"
 	"strconv"
+	"strings"
 )
 
 // Get returns the value of a string; nil if there is none.
@@ -189,12 +190,18 @@ func parseBig(s string) *big.Float {
 	if s == "" || len(s) > 512 {
 		return nil
 	}
+	base := 10
+	if strings.ContainsAny(s, "xX") && !strings.Contains(s, "_") { // hexadecimal, for which C needs no exponent
+		if base = 0; !strings.ContainsAny(s, "pP") {
+			s += "p0"
+		}
+	}
 	if f, err := strconv.ParseFloat(s, 64); math.IsNaN(f) || err != nil && !math.IsInf(f, 0) {
 		return nil
 	} else if math.IsInf(f, 0) {
 		return new(big.Float).SetInf(f < 0)
 	}
-	f, _, err := big.ParseFloat(s, 10, 64, big.ToNearestEven)
+	f, _, err := big.ParseFloat(s, base, 64, big.ToNearestEven)
 	if err != nil {
 		return nil
 	}
