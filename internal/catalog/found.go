@@ -80,7 +80,7 @@ var errCompared = fmt.Errorf("the metadata were compared with the nodes by other
 func (c *Catalog) PutFoundHead(ctx context.Context, h Head) error {
 	ctx, done := bound(ctx)
 	defer done()
-	h.Process, h.SoleWriter, h.Rev = atoll.UUID{}, atoll.UUID{}, 0
+	h.Process, h.SoleWriter, h.Keys, h.Rev = atoll.UUID{}, atoll.UUID{}, nil, 0
 	for range maxRaces {
 		got, err := c.read(ctx, headKey(h.Medium))
 		if err != nil {

@@ -382,6 +382,9 @@ type Head struct {
 	// were durable; zero if there is none. A program that does not know the field drops it when it
 	// acquires the medium, and so voids it.
 	SoleWriter atoll.UUID `json:"sole_writer,omitzero"`
+	// Keys is the number of keys of a closed database, if it is known and none of them expires.
+	// Acquiring drops it, also in a program that does not know the field.
+	Keys *int64 `json:"keys,omitempty"`
 	// Manifest is the last manifest written; nil before the first.
 	Manifest *BlockRef `json:"manifest,omitempty"`
 	// Next is the ordinal that the next segment gets.

@@ -482,7 +482,7 @@ func (v *Set) shut(o *Handle) error {
 		case <-held.Done():
 		}
 	})
-	err := o.Inside.close(held)
+	err := v.closeTenant(held, o)
 	if err == nil && o.unused {
 		v.repack(held, o)
 	}

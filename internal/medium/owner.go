@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -15,9 +16,10 @@ import (
 // shell around the steps in head.go.
 type owner struct {
 	catalog *catalog.Catalog
-	sem     chan struct{}   // room for one: whoever changes the head
-	lose    func(err error) // called when the epoch turns out to be lost
-	follows bool            // the end of a session is not that of the ownership
+	sem     chan struct{}         // room for one: whoever changes the head
+	lose    func(err error)       // called when the epoch turns out to be lost
+	follows bool                  // the end of a session is not that of the ownership
+	keys    atomic.Pointer[int64] // see LeaveKeyCount
 	mu      struct {
 		sync.Mutex
 		head    catalog.Head
@@ -113,7 +115,12 @@ func (o *owner) write(ctx context.Context, always bool, step func(catalog.Head) 
 // change. ErrUnreachable when the heir has no lease; nobody owns the medium then.
 func (o *owner) leave(ctx context.Context, heir atoll.UUID, clean bool) error {
 	if heir.IsZero() {
-		return o.change(ctx, func(h catalog.Head) (catalog.Head, error) { return headLeft(h, heir, clean), nil })
+		return o.change(ctx, func(h catalog.Head) (catalog.Head, error) {
+			if clean {
+				h.Keys = o.keys.Load()
+			}
+			return headLeft(h, heir, clean), nil
+		})
 	}
 	if err := acquire(ctx, o.sem); err != nil {
 		return fmt.Errorf("hand over: %w", err)

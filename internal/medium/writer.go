@@ -25,3 +25,6 @@ func (m *Medium) SetSoleWriter(ctx context.Context, id atoll.UUID) error {
 		return h, nil
 	})
 }
+
+// LeaveKeyCount has a clean Close store catalog.Head.Keys.
+func (m *Medium) LeaveKeyCount(keys int64) { m.own.keys.Store(&keys) }

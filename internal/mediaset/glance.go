@@ -1,0 +1,50 @@
+package mediaset
+
+import (
+	"context"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/db"
+)
+
+// PeekDatabase returns a database that is open here, or nil. That is no use of it: it may close at any time.
+func (v *Set) PeekDatabase(id atoll.MediumID) *db.DB {
+	v.mu.Lock()
+	o := v.mu.open[id]
+	v.mu.Unlock()
+	if o == nil {
+		return nil
+	}
+	select {
+	case <-o.ready:
+	default:
+		return nil
+	}
+	i := &o.Inside
+	if o.err != nil || !i.mu.TryRLock() { // it is being closed or replaced
+		return nil
+	}
+	defer i.mu.RUnlock()
+	if d, ok := i.tenant.(*db.DB); ok && !i.importing && d.Err() == nil {
+		return d
+	}
+	return nil
+}
+
+// closeTenant closes what lies in a volume. Of an idle database without expiring keys it leaves
+// their number in the head, so that nobody has to open it to learn that.
+func (v *Set) closeTenant(ctx context.Context, o *Handle) error {
+	v.mu.Lock()
+	idle := o.refs == 0 // so no restore or import is under way
+	v.mu.Unlock()
+	t, _ := o.Inside.current()
+	err := o.Inside.close(ctx)
+	if d, ok := t.(*db.DB); ok && err == nil && idle {
+		tx := d.Enter()
+		defer tx.Leave()
+		if census := tx.Census(); census.Counted && census.Expiring == 0 {
+			o.Medium.LeaveKeyCount(census.Keys)
+		}
+	}
+	return err
+}
