@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -91,6 +92,9 @@ type Media interface {
 
 	// For imports of Redis's files.
 	ImportDatabase(ctx context.Context, s *mediaset.Stay, load func(*db.DB) error) (*db.DB, error)
+
+	// For Redis's INFO.
+	PeekDatabase(atoll.MediumID) *db.DB
 
 	// For MiMei's imports.
 	AnyImportLocked() bool

@@ -71,6 +71,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	}
 	o := resp.Options{Open: s.openForRedis, Replace: s.replace, Peers: s.peers, Trusted: catalog.Root, Version: env.Version,
 		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log}
+	o.Glance = s.glance
 	if l != nil && l.Policy.Login {
 		o.Login = s.redisLogin
 	}

@@ -260,6 +260,10 @@ func (c *conn) selectDB(_ *db.Tx, a [][]byte) {
 		return
 	}
 	if Numbered(name) {
+		if c.dbName != name && c.selectRemote(a) {
+			c.dbName = name
+			return
+		}
 		if c.dbName != name {
 			c.leaveFar()
 			c.db, c.dbName = nil, name
@@ -416,7 +420,7 @@ func (c *conn) describeClient() string {
 	if c.monitoring {
 		flag += "O"
 	}
-	if c.wait != nil {
+	if c.isBlocked() {
 		flag += "b"
 	}
 	if c.multi != nil {
@@ -498,7 +502,11 @@ func (c *conn) clientUnblock(a [][]byte) {
 		return
 	}
 	for _, o := range c.l.conns {
-		if o.id == id && o.wait != nil && c.sees(o) {
+		if o.id == id && o.isBlocked() && c.sees(o) {
+			if o.wait == nil {
+				c.unblockRemote(o, failing)
+				return
+			}
 			answer := o.wait.none
 			if failing {
 				answer = func() { o.fail("UNBLOCKED client unblocked via CLIENT UNBLOCK") }
@@ -678,19 +686,12 @@ func (c *conn) setConfig(name, value string) bool {
 				return -1
 			}, value)
 		}
-		s.changeEvents(value)
 	}
 	if _, err := strconv.Atoi(s.config[name]); err == nil && !measure(value) {
 		c.fail("ERR CONFIG SET failed (possibly related to argument '" + name + "') - argument must be a number or a memory value")
 		return false
 	}
-	if name == "proto-max-bulk-len" {
-		c.l.s.maxBulk = int(min(max(parseMeasure(value), 1<<20), maxRequest))
-		for _, o := range c.l.conns {
-			o.limits()
-		}
-	}
-	s.config[name] = value
+	s.changeSetting(name, value)
 	return true
 }
 
@@ -844,32 +845,18 @@ func (c *conn) commandInfo(cmd *command) {
 	}
 }
 
-// numberedTurn returns a turn of a numbered database for a look, nil if it is not open. In a
-// transaction it keeps the turns that there are, and is nil too if it would have to wait.
-func (c *conn) numberedTurn(number int) *db.Tx {
+// turnForLook returns the turn of a database, nil if it has been closed. In a transaction it keeps
+// the turns that there are, and is nil too if it would have to wait.
+func (c *conn) turnForLook(d *db.DB) *db.Tx {
 	l := c.l
-	o := l.s.known(c.user, "db"+strconv.Itoa(number))
-	if o == nil || o.DB == l.s.empty {
-		return nil
-	}
 	if c.multi != nil && c.multi.running {
-		return c.turnBeside(o.DB)
+		return c.turnBeside(d)
 	}
-	if !l.mayEnter(o.DB) || !l.enter(o.DB) {
+	if !l.mayEnter(d) || !l.enter(d) {
 		return nil
 	}
-	c.uses(o.DB)
+	c.uses(d)
 	return l.tx
-}
-
-// changes counts what was ever changed in the numbered databases that are open.
-func (c *conn) changes() (n uint64) {
-	for i := range databases {
-		if tx := c.numberedTurn(i); tx != nil {
-			n += tx.Seq()
-		}
-	}
-	return n
 }
 
 func (c *conn) time(_ *db.Tx, _ [][]byte) {

@@ -24,6 +24,8 @@ type cluster struct {
 	tls   *tls.Config
 	addrs []string
 	first *shelf
+	// noLogin lets everyone in at the servers that join from now on.
+	noLogin bool
 
 	mu      sync.Mutex
 	peers   map[string]*resp.Elsewhere
@@ -75,6 +77,9 @@ func (c *cluster) join() {
 			delete(peers, name)
 			return peers, c.changed
 		},
+	}
+	if c.noLogin {
+		o.Login = nil
 	}
 	if name != "0" {
 		o.Open = func(context.Context, string, string, bool) (resp.Database, error) {
@@ -183,7 +188,7 @@ func TestMessagesCrossServers(t *testing.T) {
 		p.want("[news :1]", "PUBSUB", "SHARDNUMSUB", "news")
 		p.want("[news]", "PUBSUB", "CHANNELS")
 		p.want(":1", "PUBSUB", "NUMPAT")
-		if reply := p.do("PUBSUB", "atoll-events", "9", "KEA"); !strings.HasPrefix(reply, "-ERR unknown subcommand") {
+		if reply := p.do("PUBSUB", "atoll-setting", "notify-keyspace-events", "9", "KEA"); !strings.HasPrefix(reply, "-ERR unknown subcommand") {
 			t.Errorf("a client has used a link's command: %s", reply)
 		}
 	}
@@ -239,6 +244,21 @@ func TestKeyspaceEventsCrossServers(t *testing.T) {
 	w.want(":1", "DEL", "k")
 	w.want(":1", "PUBLISH", "__keyspace@0__:end", "x")
 	s.hears("[pmessage __key*@0__:* __keyspace@0__:end x]")
+}
+
+// Settings that change what commands do reach the primary, whichever server takes them.
+func TestSettingsCrossServers(t *testing.T) {
+	c := startCluster(t, 2)
+	near, far := c.dial(0, "default"), c.dial(1, "default")
+	far.want("+OK", "CONFIG", "SET", "lua-time-limit", "1", "stream-node-max-entries", "1", "hz", "20")
+	near.want("+OK", "CONFIG", "SET", "proto-max-bulk-len", "2mb")
+	far.want("[hz 20 proto-max-bulk-len 2mb]", "CONFIG", "GET", "hz", "proto-max-bulk-len")
+	near.want("[hz 10 lua-time-limit 1]", "CONFIG", "GET", "hz", "lua-time-limit")
+	far.runAll("XADD s 1 f v\nXADD s 2 f v")
+	far.want(":1", "XTRIM", "s", "MAXLEN", "~", "1")
+	if reply := far.do("EVAL", "while true do end", "0"); !strings.Contains(reply, "(1 ms)") {
+		t.Errorf("the script ended with %s", reply)
+	}
 }
 
 // A subscriber that may have missed messages of a running server is disconnected.

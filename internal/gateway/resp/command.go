@@ -85,6 +85,8 @@ func (c *conn) run(a [][]byte) {
 	switch {
 	case cmd.arity > 0 && len(a) != cmd.arity || len(a) < -cmd.arity:
 		c.refuse("ERR wrong number of arguments for '" + cmd.name + "' command")
+	case cmd.subcommands != nil && cmd.subcommandProblem(a) != "":
+		c.refuse(cmd.subcommandProblem(a))
 	case !c.known && cmd.flags&anyone == 0:
 		c.refuse("NOAUTH Authentication required.")
 	case c.subs.count() > 0 && c.proto == 2 && cmd.flags&listener == 0:
@@ -360,7 +362,7 @@ func (c *conn) use(need flags, again func(), a [][]byte) bool {
 // goFar begins a session at the server that has the selected database open, or opens it
 // here if none has any more, and runs again or fails in the loop.
 func (c *conn) goFar(create bool, again func(), fail func(error)) {
-	s, g := c.l.s, guest{User: c.user, DB: c.dbName, Proto: c.proto, tracking: c.tracker.request()}
+	s, g := c.l.s, guest{User: c.user, DB: c.dbName, Proto: c.proto, Waits: true, tracking: c.tracker.request()}
 	life, end := context.WithCancel(context.Background())
 	c.endFar, c.takesPushes = end, true
 	c.leaveFor(func() func() {
@@ -389,6 +391,8 @@ type opening struct {
 	done chan struct{}
 	db   *db.DB
 	err  error
+
+	glimpse Glimpse // see startGlance
 }
 
 // startOpening begins to open a database, unless that is under way.

@@ -91,6 +91,8 @@ type conn struct {
 	failures  *int64        // counts the request that runs if it fails; nil after its first error
 	rethrows  bool          // the error being sent was counted when a script's command failed
 
+	announcesWaits bool // see remotewait.go
+
 	monitoring   bool // see monitor.go
 	snapshotOnly bool // SYNC is to send no more than a snapshot
 }
@@ -103,13 +105,9 @@ func (c *conn) ready(events uint32) {
 	if events&(unix.EPOLLIN|unix.EPOLLHUP|unix.EPOLLRDHUP|unix.EPOLLERR) != 0 && !c.closed {
 		c.more = true
 		c.half = c.half || events&(unix.EPOLLHUP|unix.EPOLLRDHUP|unix.EPOLLERR) != 0
-		if c.half && c.wait != nil { // replies to earlier commands may still be wanted
+		if c.half && (c.wait != nil || c.waitsRemotely()) { // replies to earlier commands may still be wanted
 			c.unblock()
 			c.leave()
-			return
-		}
-		if c.half && c.away && c.far != nil && c.far.blocking {
-			c.close()
 			return
 		}
 		c.goOn()
@@ -119,7 +117,7 @@ func (c *conn) ready(events uint32) {
 // stopped reports whether the client's further requests have to wait.
 func (c *conn) stopped() bool {
 	return c.away || c.closed || c.leaving || c.wait != nil || c.long.going != nil || len(c.out)-c.sent > outPause ||
-		c.mem.stop != nil || c.mem.paused || c.partlyAnswered()
+		c.mem.stop != nil || c.mem.paused || c.partlyAnswered() || c.far != nil && c.far.blocking
 }
 
 // partlyAnswered reports whether more replies to forwarded commands are to be fetched.
@@ -211,11 +209,6 @@ func (c *conn) feed(data []byte) bool {
 		if len(args) > 0 {
 			if c.far != nil && len(c.far.starts) > 0 && !c.passes(args) {
 				break // it comes after their replies
-			}
-			if c.far != nil && c.blocksWithClaim(args[0]) && (len(c.far.starts) > 0 || len(c.out) > 0) {
-				c.mem.paused = len(c.far.starts) == 0 // the replies leave first, and the claim with them
-				c.join()
-				break
 			}
 			if c.mem.overrun && !c.runsInOverrun(args[0]) {
 				break
@@ -331,7 +324,9 @@ func (c *conn) retract(from int, err error) {
 		c.fail("TRYAGAIN the database is not available: " + err.Error())
 	}
 	c.leaving, c.owes = true, nil
-	c.unblock()
+	if c.unblock(); c.waitsRemotely() { // its reply would be taken for another's
+		c.leaveFar()
+	}
 }
 
 // uses notes a database that replies of this round may tell of.
@@ -386,7 +381,7 @@ func (c *conn) flush() {
 		c.out = nil
 	}
 	c.settleMemory(true)
-	if c.leaving {
+	if c.leaving && !c.waitsRemotely() {
 		c.close()
 	} else if paused || c.long.going != nil || len(c.parser.rest) > 0 && c.parser.pos == 0 {
 		c.l.again = append(c.l.again, c)
@@ -446,8 +441,8 @@ func (c *conn) leaveFor(work func() func()) {
 			c.settled()
 			c.comeBack()
 			c.join() // first, for what follows is taken back if the round fails
-			from, far := len(c.out), c.far != nil
-			if then(); c.silent && !far {
+			from, forwarded := len(c.out), c.far != nil && len(c.far.starts) > 0
+			if then(); c.silent && !forwarded {
 				c.out = c.out[:from]
 			}
 			if c.in && c.used[0] == nil { // the work is done and its reply stands

@@ -20,6 +20,9 @@
 // A script runs in the loop too, but pauses every few milliseconds once it is long. It keeps the
 // turn of its database meanwhile, and the loop serves the others (luajobs.go).
 //
+// Commands on a database with a remote primary are forwarded (far.go). A client whose command may wait
+// there is not away but blocked (remotewait.go).
+//
 // Messages cross servers on links (links.go, relay.go): a server subscribes at each of the
 // others to what its own clients have subscribed to.
 //

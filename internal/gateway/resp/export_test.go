@@ -120,6 +120,20 @@ func (s *Server) Lapse() {
 	})
 }
 
+// IdleAround acts as if no database had been used for long before fn.
+func (s *Server) IdleAround(fn func()) {
+	s.eachConn(func(*conn) {
+		for _, o := range s.dbs {
+			o.used = time.Time{}
+		}
+	})
+	fn()
+	s.eachConn(func(*conn) { s.reap(time.Now()) })
+}
+
+// ForgetScripts acts as if the cache of scripts had overflowed.
+func (s *Server) ForgetScripts() { s.eachConn(func(*conn) { s.scripts.flush() }) }
+
 // Sealed returns a payload of our own format with its checksum.
 func Sealed(body string) string { return string(sealed([]byte(body))) }
 

@@ -59,7 +59,8 @@ type guest struct {
 	User  string `json:"user"`
 	DB    string `json:"db"`
 	Proto int    `json:"proto"`
-	Link  bool   `json:"link,omitempty"` // for the subscribers of the user (links.go)
+	Link  bool   `json:"link,omitempty"`  // for the subscribers of the user (links.go)
+	Waits bool   `json:"waits,omitempty"` // it wants to know when a command waits (remotewait.go)
 
 	tracking [][]byte // the first request, if the client tracks keys
 }
@@ -67,8 +68,10 @@ type guest struct {
 // far is a client's session at the server that has its database open. What gathers is of
 // the loop, the rest of whoever works for the client.
 type far struct {
-	nc net.Conn
-	r  *bufio.Reader
+	primary *Elsewhere
+	nc      net.Conn
+	r       *bufio.Reader
+	wait    *remoteWait // nil unless a blocking request is under way
 
 	// Of a session that tracks keys (fartracking.go); else nil.
 	replies chan []byte
@@ -93,7 +96,7 @@ type far struct {
 	scripts  []*script    // whose text is in request
 	mute     bool
 	reads    bool // it has commands whose replies the client may cache
-	blocking bool // it may wait for other clients
+	blocking bool // it is one command, which may wait for other clients
 	watching bool // keys are watched there
 }
 
@@ -133,7 +136,7 @@ func (e *Elsewhere) begin(ctx context.Context, g guest) (*far, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("greet the server of a database: %w", err), nc.Close())
 	}
-	f := &far{nc: nc, r: bufio.NewReaderSize(nc, readSize)}
+	f := &far{primary: e, nc: nc, r: bufio.NewReaderSize(nc, readSize)}
 	if g.tracking != nil {
 		err = f.beginTracking(ctx, g.tracking)
 	}
@@ -192,7 +195,8 @@ func (cmd *command) waits(a [][]byte) bool {
 func (c *conn) passes(a [][]byte) bool {
 	cmd := c.l.s.find(a[0])
 	return cmd != nil && cmd.forwarded() && !c.far.mixed && (cmd.arity == len(a) || cmd.arity < 0 && len(a) >= -cmd.arity) &&
-		c.multi == nil && c.subs.count() == 0 && c.mute == muting{} && !(c.half && cmd.waits(a))
+		cmd.subcommandProblem(a) == "" &&
+		c.multi == nil && c.subs.count() == 0 && c.mute == muting{} && !c.far.mute && !cmd.waits(a)
 }
 
 // forward has the other server run a command, when sendFar is called.
@@ -202,22 +206,27 @@ func (c *conn) forward(cmd *command, a [][]byte) {
 		c.leave()
 		return
 	}
-	f.add(c.withScript(cmd, a))
+	f.add(c.withScript(cmd, a, false))
 	c.passCaching()
 	c.noteForwarded(cmd, a)
 	if (cmd.flags&(read|write) != read || runsLua(cmd)) && !cmd.waits(a) { // any script may publish
 		f.unsafe = len(f.starts)
 	}
-	f.blocking = f.blocking || cmd.flags&blocking != 0
+	f.blocking = cmd.waits(a)
 	f.watching = f.watching || cmd.name == "watch"
 	f.mute = c.mute.off || c.mute.skip
 }
 
 // withScript turns EVALSHA into EVAL, as the other server may not know the script. Once in a
-// request is enough, and keeps its size bounded.
-func (c *conn) withScript(cmd *command, a [][]byte) [][]byte {
-	if strings.HasPrefix(cmd.name, "evalsha") {
-		if s := c.l.s.scripts.bySum[string(bytes.ToLower(a[1]))]; s != nil && !slices.Contains(c.far.scripts, s) {
+// request is enough, and keeps its size bounded. The script of an EVAL becomes known here too.
+func (c *conn) withScript(cmd *command, a [][]byte, queued bool) [][]byte {
+	scripts := &c.l.s.scripts
+	switch cmd.name {
+	case "eval", "eval_ro":
+		scripts.loadForwarded(a[1])
+	case "evalsha", "evalsha_ro":
+		s := scripts.bySum[string(bytes.ToLower(a[1]))]
+		if s != nil && (queued || !s.forwarded) && !slices.Contains(c.far.scripts, s) {
 			c.far.scripts = append(c.far.scripts, s)
 			return append([][]byte{[]byte(strings.Replace(cmd.name, "sha", "", 1)), []byte(s.text)}, a[2:]...)
 		}
@@ -254,17 +263,13 @@ func appendRequest(p []byte, a ...[]byte) []byte {
 // wait for their replies.
 func (c *conn) sendFar() {
 	f := c.far
-	if f == nil || len(f.starts) == 0 || c.away || c.closed || c.leaving {
+	if f == nil || len(f.starts) == 0 || f.wait != nil || c.away || c.closed || c.leaving {
 		return
 	}
 	if f.answered > 0 && len(c.out) > 0 { // the client takes these replies first
 		return
 	}
-	if f.blocking {
-		c.settleBeforeBlocking()
-		c.takesPushes = true
-	}
-	c.leaveFor(func() func() {
+	exchange := func() func() {
 		if f.answered == 0 && f.over() { // nothing was sent
 			return func() { c.takeBack(f, 0) }
 		}
@@ -310,7 +315,12 @@ func (c *conn) sendFar() {
 				}
 			}
 		}
-	})
+	}
+	if f.blocking {
+		c.waitRemotely(f, exchange)
+	} else {
+		c.leaveFor(exchange)
+	}
 }
 
 // takeBack has the commands that gathered for a session run where the database is now,
@@ -395,7 +405,7 @@ func (f *far) ask() (out []byte, done int, more bool, err error) {
 		if i < f.skip {
 			n = 0
 		}
-		if out, err = f.appendNext(out); err != nil {
+		if out, err = f.appendAnswer(out); err != nil {
 			_ = f.nc.Close()
 			return out[:n], i, false, fmt.Errorf("the server that has the database open: %v: %w", err, atoll.ErrUnreachable)
 		}

@@ -39,6 +39,18 @@ func (c *conn) refuseSplit(err error, again func()) {
 	}
 }
 
+// selectRemote forwards SELECT if the session watches keys, and reports whether it does. The
+// session then lasts until it meets a database with another primary.
+func (c *conn) selectRemote(a [][]byte) bool {
+	f := c.far
+	if f == nil || !f.watching || c.multi != nil || c.tracker != nil {
+		return false
+	}
+	f.add(a)
+	f.mute = c.silent
+	return true
+}
+
 // execFar has the other server run a transaction.
 func (c *conn) execFar() {
 	m, f := c.multi, c.far
@@ -58,7 +70,7 @@ func (c *conn) execFar() {
 	c.passCaching()
 	for _, q := range m.list {
 		if q.runsAtPrimary() {
-			f.add(c.withScript(q.cmd, q.a))
+			f.add(c.withScript(q.cmd, q.a, true))
 			if !q.runsAtBoth() {
 				c.noteForwarded(q.cmd, q.a)
 			}

@@ -86,7 +86,7 @@ func (t *tracker) receiveFar(life context.Context, f *far) {
 			case err != nil:
 				inLoop(nil)
 				return
-			case reply[0] == '>':
+			case reply[0] == '>' && !bytes.HasPrefix(reply, []byte(waitNotice)):
 				inLoop(bulkStrings(reply))
 			default:
 				select {

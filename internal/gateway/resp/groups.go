@@ -145,9 +145,8 @@ func (c *conn) group(tx *db.Tx, key, name []byte) (*db.Entries, *db.Group) {
 }
 
 func (c *conn) xgroup(tx *db.Tx, a [][]byte) {
-	sub, n := a[1], len(a)
-	switch {
-	case is(sub, "help") && n == 2:
+	switch sub := a[1]; {
+	case is(sub, "help"):
 		c.help("XGROUP", "CREATE <key> <groupname> <id|$> [option]", "    Create a new consumer group. Options are:", "    * MKSTREAM",
 			"      Create the empty stream if it does not exist.", "    * ENTRIESREAD entries_read", "      Set the group's entries_read counter (internal use).",
 			"CREATECONSUMER <key> <groupname> <consumer>", "    Create a new consumer in the specified group.",
@@ -155,23 +154,11 @@ func (c *conn) xgroup(tx *db.Tx, a [][]byte) {
 			"DESTROY <key> <groupname>", "    Remove the specified group.",
 			"SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]", "    Set the current group ID and entries_read counter.")
 	case is(sub, "create"), is(sub, "setid"):
-		if n < 5 {
-			c.fail("ERR wrong number of arguments for 'xgroup|" + string(bytes.ToLower(sub)) + "' command")
-			return
-		}
 		c.groupAt(tx, a, is(sub, "create"))
-	case is(sub, "destroy"), is(sub, "createconsumer"), is(sub, "delconsumer"):
-		if want := 5; is(sub, "destroy") && n != 4 || !is(sub, "destroy") && n != want {
-			c.fail("ERR wrong number of arguments for 'xgroup|" + string(bytes.ToLower(sub)) + "' command")
-			return
-		}
+	default:
 		if _, g := c.groupOf(tx, a[2], a[3], is(sub, "destroy")); g != nil {
 			c.changeGroup(tx, g, a)
 		}
-	case is(sub, "help"):
-		c.fail("ERR wrong number of arguments for 'xgroup|help' command")
-	default:
-		c.fail("ERR unknown subcommand '" + string(sub) + "'. Try XGROUP HELP.")
 	}
 }
 
@@ -314,13 +301,17 @@ func (c *conn) xpending(tx *db.Tx, a [][]byte) {
 		}
 		return
 	}
-	if is(a[3], "idle") && len(a) > 4 {
+	if len(a) < 6 || len(a) > 9 {
+		c.fail(msgSyntax)
+		return
+	}
+	if is(a[3], "idle") {
 		if idle, ok = c.integer(a[4]); !ok {
 			return
 		}
 		at = 5
 	}
-	if len(a) < at+3 || len(a) > at+4 {
+	if len(a) < at+3 {
 		c.fail(msgSyntax)
 		return
 	}
@@ -340,14 +331,14 @@ func (c *conn) xpending(tx *db.Tx, a [][]byte) {
 	if g == nil {
 		return
 	}
-	if len(a) == at+4 && g.Consumer(a[at+3]) == nil || count <= 0 {
+	if len(a) > at+3 && g.Consumer(a[at+3]) == nil || count <= 0 {
 		c.array(0)
 		return
 	}
 	c.counted(func() (n int) {
 		g.Deliveries(from, to, func(id db.StreamID, d db.Delivery) bool {
 			since := max(tx.Now()-d.Time, 0)
-			if since < idle || len(a) == at+4 && !bytes.Equal(d.Consumer, a[at+3]) {
+			if since < idle || len(a) > at+3 && !bytes.Equal(d.Consumer, a[at+3]) {
 				return true
 			}
 			c.array(4)
@@ -591,20 +582,9 @@ func (c *conn) xautoclaim(tx *db.Tx, a [][]byte) {
 
 func (c *conn) xinfo(tx *db.Tx, a [][]byte) {
 	sub := a[1]
-	known := is(sub, "stream") || is(sub, "groups") || is(sub, "consumers")
-	switch {
-	case is(sub, "help") && len(a) == 2:
+	if is(sub, "help") {
 		c.help("XINFO", "CONSUMERS <key> <groupname>", "    Show consumers of <groupname>.", "GROUPS <key>", "    Show the stream consumer groups.",
 			"STREAM <key> [FULL [COUNT <count>]", "    Show information about the stream.")
-		return
-	case is(sub, "help"):
-		c.fail("ERR wrong number of arguments for 'xinfo|help' command")
-		return
-	case !known:
-		c.fail("ERR unknown subcommand '" + string(sub) + "'. Try XINFO HELP.")
-		return
-	case len(a) < 3 || is(sub, "groups") && len(a) != 3 || is(sub, "consumers") && len(a) != 4:
-		c.fail("ERR wrong number of arguments for 'xinfo|" + string(bytes.ToLower(sub)) + "' command")
 		return
 	}
 	s, ok := c.stream(tx, a[2])

@@ -21,9 +21,9 @@ import (
 var infoPatience = 2 * time.Second
 
 const (
-	// primarySection is the section of INFO with a server's run id, keyStats and survey.missing, for other servers.
+	// primarySection is the section of INFO with a server's run id, keyStats, survey.missing and survey.changes, for other servers.
 	primarySection = "atoll-primary"
-	primaryFormat  = "atoll_primary:%s %d %d %d %d\r\n"
+	primaryFormat  = "atoll_primary:%s %d %d %d %d %d\r\n"
 	keyspaceFormat = "db%d:keys=%d,expires=%d,avg_ttl=%d\r\n"
 	// maxReported bounds how many runs of other servers are remembered for a user.
 	maxReported = 1024
@@ -32,7 +32,8 @@ const (
 // survey is what INFO has learned of a user's databases.
 type survey struct {
 	census  [databases]db.Census
-	missing int // databases of which something is not known
+	changes uint64 // that were ever made in those that are open
+	missing int    // databases of which something is not known
 }
 
 // infoSection is a part of INFO.
@@ -48,7 +49,7 @@ func infoSections() []infoSection {
 		{name: "server", text: (*conn).serverInfo},
 		{name: "clients", text: (*conn).clientsInfo},
 		{name: "memory", text: (*conn).memoryInfo},
-		{name: "persistence", text: (*conn).persistenceInfo},
+		{name: "persistence", surveys: true, text: (*conn).persistenceInfo},
 		{name: "stats", surveys: true, text: (*conn).statsInfo},
 		{name: "replication", text: func(c *conn, _ *survey) string { return c.replicationInfo() }},
 		{name: "commandstats", optional: true, text: (*conn).commandsInfo},
@@ -68,7 +69,7 @@ func (c *conn) info(_ *db.Tx, a [][]byte) {
 			parts = append(parts, "# "+strings.ToUpper(sec.name[:1])+sec.name[1:]+"\r\n"+sec.text(c, v))
 		}
 		if k := c.stats().keys; primary && v != nil {
-			parts = append(parts, fmt.Sprintf(primaryFormat, c.l.s.runID, k.hits, k.misses, k.expired, v.missing))
+			parts = append(parts, fmt.Sprintf(primaryFormat, c.l.s.runID, k.hits, k.misses, k.expired, v.missing, v.changes))
 		}
 		c.verbatim(strings.Join(parts, "\r\n"))
 	}
@@ -91,10 +92,11 @@ func (c *conn) verbatim(text string) {
 
 // report is what was found out about one database outside of the loop.
 type report struct {
-	name   string
-	remote bool
-	failed bool
-	info   string // from its remote primary
+	name    string
+	remote  bool
+	failed  bool
+	info    string // from its remote primary
+	glimpse Glimpse
 }
 
 // survey looks at the user's numbered databases and the selected one, wherever their primaries
@@ -131,12 +133,7 @@ func (c *conn) survey(then func(*survey)) {
 			wg.Go(func() { reports[i] = inquire(ctx) })
 		}
 		wg.Wait()
-		return func() {
-			from := len(c.out)
-			if then(c.evaluate(reports)); c.silent {
-				c.out = c.out[:from]
-			}
-		}
+		return func() { then(c.evaluate(reports)) }
 	})
 }
 
@@ -146,7 +143,7 @@ func (c *conn) inquiry(name string) func(context.Context) report {
 	s, g, relayed := c.l.s, guest{User: c.user, DB: name, Proto: 2}, c.relayed
 	found := &opening{done: make(chan struct{})}
 	if o := s.known(c.user, name); o == nil || o.DB == s.empty {
-		found = s.startOpening(c.user, name, false)
+		found = s.startGlance(c.user, name)
 	} else if close(found.done); !c.l.jobs.holds(o.DB) {
 		found.db = o.DB
 	}
@@ -161,7 +158,7 @@ func (c *conn) inquiry(name string) func(context.Context) report {
 		case found.db != nil && found.db != s.empty && Numbered(name):
 			closedInTime(ctx, found.db.CountExpiring()) // Census tells
 		}
-		return report{name: name, failed: found.err != nil}
+		return report{name: name, failed: found.err != nil, glimpse: found.glimpse}
 	}
 }
 
@@ -178,22 +175,29 @@ func closedInTime(ctx context.Context, done <-chan struct{}) bool {
 func (c *conn) evaluate(reports []report) *survey {
 	s, v := c.l.s, &survey{}
 	for _, r := range reports {
-		switch o := s.known(c.user, r.name); {
+		o := s.known(c.user, r.name)
+		if r.glimpse.DB != nil {
+			o = &opened{Database: Database{DB: r.glimpse.DB}}
+		}
+		switch {
 		case r.failed:
 			v.missing++
 		case r.remote:
 			c.takeReport(v, r)
+		case r.glimpse.Closed:
+			if Numbered(r.name) {
+				v.census[number(r.name[2:])].Keys = r.glimpse.Keys
+			}
 		case o == nil:
 			v.missing++
 		case o.DB != s.empty:
-			o.used = c.l.now
 			s.countExpired(s.key(c.user, r.name), o)
 			if !Numbered(r.name) {
 				continue
 			}
 			i := number(r.name[2:])
-			if tx := c.numberedTurn(i); tx != nil {
-				v.census[i] = tx.Census()
+			if tx := c.turnForLook(o.DB); tx != nil {
+				v.census[i], v.changes = tx.Census(), v.changes+tx.Seq()
 			}
 			if !v.census[i].Counted {
 				v.missing++
@@ -211,10 +215,12 @@ func (c *conn) takeReport(v *survey, r report) {
 		var census db.Census
 		var keys keyStats
 		var run string
+		var changes uint64
 		var i int
 		if _, err := fmt.Sscanf(line, keyspaceFormat, &i, &census.Keys, &census.Expiring, &census.MeanTTL); err == nil && Numbered(r.name) && i == number(r.name[2:]) {
 			v.census[i] = census
-		} else if _, err := fmt.Sscanf(line, primaryFormat, &run, &keys.hits, &keys.misses, &keys.expired, &missing); err == nil {
+		} else if _, err := fmt.Sscanf(line, primaryFormat, &run, &keys.hits, &keys.misses, &keys.expired, &missing, &changes); err == nil {
+			v.changes += changes
 			last, known := u.reported[run]
 			if !known && len(u.reported) == maxReported {
 				clear(u.reported)
@@ -238,7 +244,7 @@ type clientCounts struct{ blocked, subscribed, tracking int }
 
 func (l *loop) countClients() (n clientCounts) {
 	for _, c := range l.conns {
-		if c.wait != nil || c.away && c.far != nil && c.far.blocking {
+		if c.isBlocked() {
 			n.blocked++
 		}
 		if c.subs.count() > 0 && !c.link {
@@ -262,9 +268,9 @@ func (c *conn) memoryInfo(*survey) string {
 		m.HeapAlloc, float64(m.HeapAlloc)/(1<<20), m.Sys)
 }
 
-func (c *conn) persistenceInfo(*survey) string {
+func (c *conn) persistenceInfo(v *survey) string {
 	return fmt.Sprintf("loading:0\r\nasync_loading:0\r\nrdb_changes_since_last_save:%d\r\nrdb_bgsave_in_progress:0\r\nrdb_last_bgsave_status:ok\r\n"+
-		"aof_enabled:1\r\naof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0\r\naof_last_write_status:ok\r\n", c.changes())
+		"aof_enabled:1\r\naof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0\r\naof_last_write_status:ok\r\n", v.changes)
 }
 
 // shownTally returns the commands and errors that INFO shows to the client.

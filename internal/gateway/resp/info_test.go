@@ -170,6 +170,21 @@ func TestInfoOpensDatabases(t *testing.T) {
 	c.want("v", "GET", "k")
 }
 
+func TestInfoIsNoUse(t *testing.T) {
+	servers := startCluster(t, 2)
+	servers.dial(0, "alice").want("+OK", "SET", "k", "v")
+	for server := range 2 {
+		agent, primary := servers.dial(server, "alice"), servers.first
+		agent.want("v", "GET", "k")
+		primary.server.IdleAround(func() { agent.wantInfo("db0:keys=1,expires=0\nrdb_changes_since_last_save:1", "db", "rdb_changes") })
+		primary.mu.Lock()
+		if primary.held != 0 {
+			t.Errorf("INFO at server %d keeps the database open", server)
+		}
+		primary.mu.Unlock()
+	}
+}
+
 func TestErrorCodesAreBounded(t *testing.T) {
 	addr, _ := start(t, resp.Options{})
 	c := dial(t, addr)

@@ -347,9 +347,9 @@ func (t *tracker) push() {
 	if !to.closed && (to.long.going != nil || owed && !early) {
 		return
 	}
-	overtakes := early && c.far != nil && c.far.reads
+	overtakes := (early || c.waitsRemotely()) && c.far != nil && c.far.reads
 	if to != c {
-		overtakes = !c.closed && (c.away || c.partlyAnswered()) && (c.far == nil || c.far.reads || len(c.out) > c.sent)
+		overtakes = !c.closed && (c.away || c.partlyAnswered() || c.waitsRemotely()) && (c.far == nil || c.far.reads || len(c.out) > c.sent)
 	}
 	if overtakes {
 		t.ahead.merge(p)

@@ -46,7 +46,7 @@ type linkSet struct {
 
 	mu       sync.Mutex
 	counts   map[topic]int // of subscribers at this server
-	events   eventsSetting
+	shared   map[string]sharedSetting
 	version  uint64           // counts the changes of both
 	links    map[string]*link // by server
 	heard    map[string]bool  // servers that have answered on some connection
@@ -128,11 +128,11 @@ func (set *linkSet) count(t topic, delta int) {
 	set.send()
 }
 
-// setEvents passes a setting of keyspace events on.
-func (set *linkSet) setEvents(e eventsSetting) {
+// setShared passes settings on.
+func (set *linkSet) setShared(settings map[string]sharedSetting) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
-	set.events = e
+	set.shared = settings
 	set.send()
 }
 
@@ -151,7 +151,7 @@ func (set *linkSet) send() {
 func (set *linkSet) idle() bool {
 	set.mu.Lock()
 	defer set.mu.Unlock()
-	return len(set.counts) == 0 && set.events.stamp == 0
+	return len(set.counts) == 0 && len(set.shared) == 0
 }
 
 // pending returns the present version, and whether a server has yet to confirm it.
@@ -269,8 +269,8 @@ func (set *linkSet) changes(l *link) (p []byte) {
 		}
 	}
 	l.changed = map[topic]bool{}
-	if e := set.events; e.stamp != 0 {
-		add("pubsub", linkEvents, strconv.FormatInt(e.stamp, 10), e.classes)
+	for name, setting := range set.shared {
+		add("pubsub", linkSetting, name, strconv.FormatInt(setting.stamp, 10), setting.value)
 	}
 	add("echo", strconv.FormatUint(set.version, 10))
 	return p

@@ -3,6 +3,7 @@ package resp
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/lua"
@@ -17,6 +18,7 @@ func (m *machine) openGlobals() {
 	m.scriptGlobals = s.Globals
 	s.SetField(s.Globals, "pcall", s.Function(protectedCall))
 	s.SetField(s.Globals, "redis", withConstants(s, m.library()).Value())
+	s.SetField(s.Globals, "os", s.Register(s.NewTable(0, 1), []lua.Entry{{Name: "clock", Function: m.clock}}).Value())
 
 	m.functionGlobals = s.NewTable(0, 0)
 	for name, v := range m.scriptGlobals.All {
@@ -33,6 +35,11 @@ func (m *machine) openGlobals() {
 		globals.Freeze()
 		s.Set(s.Registry, globals.Value(), lua.Bool(true))
 	}
+}
+
+// clock is os.clock of Redis 7.4: the seconds for which the script has run, without its pauses.
+func (m *machine) clock(s *lua.State) int {
+	return s.Return(lua.Number((time.Since(m.run.started) - m.run.paused).Seconds()))
 }
 
 func missingGlobal(s *lua.State) int {
@@ -207,7 +214,7 @@ const allowed = " publish spublish ping echo time "
 
 func allowedInScripts(cmd *command) bool {
 	switch {
-	case cmd.flags&(now|notMulti) != 0, cmd.flags&blocking != 0 && cmd.name[0] != 'x', runsLua(cmd):
+	case cmd.flags&(now|notMulti) != 0, cmd.flags&blocking != 0 && cmd.name[0] != 'x' && !strings.HasSuffix(cmd.name, "mpop"), runsLua(cmd):
 		return false
 	}
 	return cmd.flags&(read|write) != 0 || strings.Contains(allowed, " "+cmd.name+" ")
@@ -225,9 +232,9 @@ func (m *machine) command(s *lua.State) lua.Value {
 	switch {
 	case r.loading != nil:
 		return luaError(s, "ERR redis.call and redis.pcall can only be called inside a function")
-	case cmd == nil:
+	case cmd == nil || cmd.lacksSubcommand(a):
 		return luaError(s, "ERR Unknown Redis command called from script")
-	case cmd.arity > 0 && len(a) != cmd.arity || len(a) < -cmd.arity:
+	case cmd.arity > 0 && len(a) != cmd.arity || len(a) < -cmd.arity || cmd.subcommandProblem(a) != "":
 		return luaError(s, "ERR Wrong number of args calling Redis command from script")
 	case !allowedInScripts(cmd):
 		return luaError(s, "ERR This Redis command is not allowed from script")

@@ -7,8 +7,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-
-	"github.com/atollstore/atoll/internal/gateway/resp"
 )
 
 // numberFrom returns the number in an environment variable, if that is set.
@@ -26,14 +24,14 @@ func numberFrom(t *testing.T, variable string, otherwise int) int {
 
 var luaAddresses = regexp.MustCompile(`: 0x[0-9a-f]{6,}`)
 
-// Random programs have the results that they have in Redis. ATOLL_SEED draws others, and
-// ATOLL_LUA_PROGRAMS says how many.
+// Random programs have the results that they have in Redis, in turns at the primary and through
+// another server. ATOLL_SEED draws others, and ATOLL_LUA_PROGRAMS says how many.
 func TestLuaProgramsLikeRedis(t *testing.T) {
 	t.Setenv("LC_ALL", "C") // by which Redis compares strings
 	theirs := redis(t)
-	addr, _ := start(t, resp.Options{})
-	ours := dial(t, addr)
-	ours.want("+OK", "CONFIG", "SET", "lua-time-limit", "600000")
+	servers := startCluster(t, 2)
+	primary, remote := servers.dial(0, "default"), servers.dial(1, "default")
+	primary.want("+OK", "CONFIG", "SET", "lua-time-limit", "600000")
 	programs := 2000
 	if os.Getenv("ATOLL_LONG") != "" {
 		programs = 100_000
@@ -46,6 +44,10 @@ func TestLuaProgramsLikeRedis(t *testing.T) {
 		}
 		g := luaGenerator{Rand: rand.New(rand.NewPCG(uint64(seed), uint64(i)))}
 		program := g.program()
+		ours := primary
+		if i%2 == 1 {
+			ours = remote
+		}
 		theirs.send("EVAL", program, "0")
 		have := luaAddresses.ReplaceAllString(ours.do("EVAL", program, "0"), "")
 		want := luaAddresses.ReplaceAllString(theirs.reply(false), "")
@@ -64,5 +66,15 @@ func TestLuaProgramsLikeRedis(t *testing.T) {
 		if failures++; failures == 30 {
 			t.FailNow()
 		}
+	}
+}
+
+// Of the library os, scripts have only the clock, as in Redis 7.4.
+func TestLuaClock(t *testing.T) {
+	x := startCluster(t, 1).dial(0, "alice")
+	x.want(":1", "EVAL", "local from = os.clock() repeat until os.clock() > from return from >= 0", "0")
+	x.want("[clock]", "EVAL", "local names = {} for name in pairs(os) do names[#names + 1] = name end return names", "0")
+	if reply := x.do("EVAL", "os.clock = nil", "0"); !strings.Contains(reply, "readonly table") {
+		t.Errorf("a script has changed os: %s", reply)
 	}
 }

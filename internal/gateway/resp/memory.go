@@ -98,15 +98,6 @@ func (c *conn) runsInOverrun(name []byte) bool {
 	return c.reserve(1, c.refuseInput)
 }
 
-// blocksWithClaim reports whether a command may wait without a deadline while memory is claimed.
-func (c *conn) blocksWithClaim(name []byte) bool {
-	if c.mem.claim.Held() == 0 || c.multi != nil {
-		return false
-	}
-	cmd := c.l.s.find(name)
-	return cmd != nil && cmd.flags&blocking != 0
-}
-
 // settleBeforeBlocking gives back what earlier requests have left, before a forwarded command
 // that may wait without a deadline.
 func (c *conn) settleBeforeBlocking() {
@@ -250,8 +241,7 @@ func (l *loop) evictStalled(share *budget.Share) {
 	overrun := share.Overrun()
 	for _, c := range l.conns {
 		m := &c.mem
-		busy := c.away && (c.far == nil || !c.far.blocking)
-		if m.share != share || m.stop != nil || m.claim.Held() == 0 || busy || c.in || l.now.Sub(m.looked) < time.Second/2 {
+		if m.share != share || m.stop != nil || m.claim.Held() == 0 || c.away || c.in || l.now.Sub(m.looked) < time.Second/2 {
 			continue
 		}
 		if m.idle, m.looked = m.idle+1, l.now; m.idle > patience {

@@ -189,6 +189,7 @@ func (c *conn) blockFor(tx *db.Tx, a, keys [][]byte, wait time.Duration, at int,
 		on.clients[string(key)] = append(on.clients[string(key)], c)
 	}
 	c.wait = w
+	c.announceWait()
 	if wait > 0 {
 		w.timer = time.AfterFunc(wait, func() { c.l.post(func() { c.giveUp(w, w.none) }) })
 	}
@@ -218,7 +219,10 @@ func (c *conn) giveUp(w *wanted, answer func()) {
 	}
 	c.unblock()
 	c.join()
-	answer()
+	from := len(c.out)
+	if answer(); c.silent {
+		c.out = c.out[:from]
+	}
 	c.l.again = append(c.l.again, c)
 }
 
@@ -226,6 +230,7 @@ func (c *conn) giveUp(w *wanted, answer func()) {
 func (c *conn) unblock() {
 	w := c.wait
 	if w == nil {
+		c.endRemoteWait()
 		return
 	}
 	c.wait = nil
@@ -334,7 +339,9 @@ func (l *loop) serve(d *db.DB) {
 				}
 				c.uses(d)
 				c.wrote = true
-				c.muted(from)
+				if c.silent {
+					c.out = c.out[:from]
+				}
 				c.unblock()
 				l.again = append(l.again, c)
 			}

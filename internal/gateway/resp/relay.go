@@ -2,7 +2,6 @@ package resp
 
 import (
 	"bytes"
-	"time"
 
 	"github.com/atollstore/atoll/internal/medium/db"
 )
@@ -13,14 +12,8 @@ import (
 // Subcommands of PUBSUB that only links may use.
 const (
 	linkSubscribers = "atoll-subscribers" // COMMAND NAME COUNT: for how many clients the link has subscribed
-	linkEvents      = "atoll-events"      // STAMP CLASSES: an eventsSetting
+	linkSetting     = "atoll-setting"     // NAME STAMP VALUE: a sharedSetting
 )
-
-// eventsSetting is a value of notify-keyspace-events. All servers take the one with the highest stamp.
-type eventsSetting struct {
-	stamp   int64 // 0 if it was never set
-	classes string
-}
 
 // linksOf returns the links of a user; nil if there can be no other servers.
 func (s *Server) linksOf(user string) *linkSet {
@@ -106,26 +99,12 @@ func (c *conn) answerLink(a [][]byte) bool {
 			c.weights = map[topic]int64{}
 		}
 		c.weights[topic{string(bytes.ToLower(a[2])), string(a[3])}], _ = db.ParseInt(a[4])
-	case is(a[1], linkEvents) && len(a) == 4:
-		if stamp, _ := db.ParseInt(a[2]); stamp > c.l.s.eventsStamp {
-			c.l.s.setEvents(eventsSetting{stamp, string(a[3])})
-		}
+	case is(a[1], linkSetting) && len(a) == 5:
+		stamp, _ := db.ParseInt(a[3])
+		c.l.s.takeSetting(string(a[2]), sharedSetting{stamp, string(a[4])})
 	default:
 		return false
 	}
 	c.ok()
 	return true
-}
-
-// changeEvents sets which keyspace events all servers publish.
-func (s *Server) changeEvents(classes string) {
-	s.setEvents(eventsSetting{max(time.Now().UnixNano(), s.eventsStamp+1), classes})
-}
-
-// setEvents takes a setting and passes it on, also to servers that start later.
-func (s *Server) setEvents(e eventsSetting) {
-	s.events, s.eventsStamp, s.config["notify-keyspace-events"] = e.classes, e.stamp, e.classes
-	if set := s.linksOf(s.o.Trusted); set != nil {
-		set.setEvents(e)
-	}
 }

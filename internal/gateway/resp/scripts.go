@@ -53,6 +53,9 @@ type script struct {
 	sum, text string
 	chunk     *lua.Chunk
 	readOnly  bool
+	// forwarded says that only forwarded EVALs have brought it. Its clients send it again after
+	// NOSCRIPT, so that their EVALSHA can go to the primary without the text.
+	forwarded bool
 }
 
 func sumOf(text []byte) string {
@@ -64,6 +67,7 @@ func sumOf(text []byte) string {
 func (r *scripts) load(text []byte) (*script, error) {
 	sum := sumOf(text)
 	if s := r.bySum[sum]; s != nil {
+		s.forwarded = false
 		return s, nil
 	}
 	s := &script{sum: sum, text: string(text)}
@@ -102,6 +106,16 @@ func (r *scripts) load(text []byte) (*script, error) {
 	return s, nil
 }
 
+// loadForwarded makes the script of an EVAL known that runs at another server, which reports its errors.
+func (r *scripts) loadForwarded(text []byte) {
+	if r.bySum[sumOf(text)] != nil {
+		return
+	}
+	if s, err := r.load(text); err == nil {
+		s.forwarded = true
+	}
+}
+
 // flush forgets all scripts.
 func (r *scripts) flush() {
 	r.bySum, r.bytes = make(map[string]*script), 0
@@ -120,12 +134,16 @@ func (c *conn) script(_ *db.Tx, a [][]byte) {
 	case is(sub, "exists") && len(a) > 2:
 		c.array(len(a) - 2)
 		for _, sum := range a[2:] {
-			c.bool(r.bySum[string(bytes.ToLower(sum))] != nil)
+			s := r.bySum[string(bytes.ToLower(sum))]
+			if c.bool(s != nil); s != nil {
+				s.forwarded = false // the client counts on it now
+			}
 		}
 	case is(sub, "flush") && (len(a) == 2 || len(a) == 3 && (is(a[2], "sync") || is(a[2], "async"))):
 		if c.mayAdmin(sub) {
-			r.flush()
+			c.l.s.changeSetting(scriptFlush, "")
 			c.ok()
+			c.awaitLinks(c.l.s.o.Trusted)
 		}
 	case is(sub, "flush"):
 		c.fail("ERR SCRIPT FLUSH only support SYNC|ASYNC option")

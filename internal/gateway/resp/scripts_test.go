@@ -41,7 +41,7 @@ return x
 string.x = 1
 redis.call = nil
 return print
-return os
+return io
 return table.concat({KEYS[1],ARGV[1],#KEYS,#ARGV},',')
 redis.setresp(3) redis.call('hset','h','f','v') return redis.call('hgetall','h')
 redis.setresp(3) return {redis.call('hgetall','h').map.f, tostring(redis.call('get','nokey'))}

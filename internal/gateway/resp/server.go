@@ -44,6 +44,8 @@ type Options struct {
 	// nobody else on it. It returns the database, which does not move before Leave; with a nil load,
 	// that is all it does. Without Replace, REPLICAOF is refused.
 	Replace func(ctx context.Context, user, name string, load func(*db.DB) error) (Database, error)
+	// Glance tells of a database without opening it, or returns an *Elsewhere. It may be nil.
+	Glance func(ctx context.Context, user, name string) (Glimpse, error)
 	// Login checks a password, and returns whose it is. Nil lets everyone in.
 	Login func(ctx context.Context, user, password string) (User, error)
 	// Trusted is the administrator that clients are when Login is nil; "default" if empty.
@@ -98,8 +100,8 @@ type Server struct {
 	retired  totals                // what CONFIG RESETSTAT has taken from them
 	rejected int64                 // connections
 
-	links       map[string]*linkSet // by user
-	eventsStamp int64               // see eventsSetting
+	links  map[string]*linkSet      // by user
+	shared map[string]sharedSetting // by name, if ever set
 
 	mu struct {
 		sync.Mutex
@@ -124,7 +126,7 @@ func New(o Options) (*Server, error) {
 	}
 	s.life, s.endLife = context.WithCancel(context.Background())
 	s.running, s.endRunning = context.WithCancel(context.Background())
-	s.links = make(map[string]*linkSet)
+	s.links, s.shared = make(map[string]*linkSet), make(map[string]sharedSetting)
 	s.cursors = newCursors()
 	s.scripts = newScripts(s)
 	s.mu.listeners = make(map[net.Listener]struct{})
@@ -228,7 +230,7 @@ func (s *Server) add(nc net.Conn, peer net.Conn, g *guest) error {
 	if g != nil {
 		c.mem.share = s.o.Memory.Share(budget.RedisForwarded)
 		c.user, c.dbName, c.proto, c.known, c.admin, c.relayed = g.User, g.DB, g.Proto, true, false, true
-		c.link = g.Link
+		c.link, c.announcesWaits = g.Link, g.Waits
 	}
 	c.mem.claim = c.mem.share.Claim()
 	s.total.Add(1)

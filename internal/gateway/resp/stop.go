@@ -11,15 +11,6 @@ func (l *loop) beginStop() {
 	l.stop = true
 	for _, c := range l.conns {
 		c.unblock()
-		if c.away && c.far != nil && c.far.blocking {
-			// The primary ends a wait whose client has closed its side, and answers one that it has served.
-			nc := c.far.nc
-			l.wg.Go(func() {
-				if half, ok := nc.(interface{ CloseWrite() error }); !ok || half.CloseWrite() != nil {
-					_ = nc.Close() // which the reader notices
-				}
-			})
-		}
 		c.leave()
 	}
 	l.stopTimer = time.AfterFunc(l.stopPatience, func() { l.post(func() { l.stopPatience = 0 }) })
@@ -31,7 +22,7 @@ func (l *loop) mayEnd() bool {
 		return false
 	}
 	for _, c := range l.conns {
-		if (c.away || c.sent < len(c.out)) && l.stopPatience > 0 {
+		if (c.away || c.waitsRemotely() || c.sent < len(c.out)) && l.stopPatience > 0 {
 			return false
 		}
 	}

@@ -148,41 +148,35 @@ func TestTrackingWithoutAsking(t *testing.T) {
 	}
 }
 
-// A read whose reply is held up by a blocking command is invalidated after that reply.
+// A blocking command holds up neither the reply to a read before it, nor the invalidation.
 func TestTrackingBehindBlocking(t *testing.T) {
 	servers := startCluster(t, 2)
 	writer, c := servers.dial(0, "alice"), servers.tracking(1)
 	c.want("+OK", "SET", "k", "old")
-	if _, err := io.WriteString(c, encode("GET", "k")+encode("BLPOP", "queue", "0")); err != nil {
-		t.Fatal(err)
-	}
-	awaitCondition(t, "it blocks", func() bool { return strings.Contains(writer.do("INFO", "clients"), "blocked_clients:1\r") })
+	c.pipeline("GET k", "BLPOP queue 0")
+	writer.awaitBlocked("1")
 	writer.want("+OK", "SET", "k", "new")
-	first := c.reply(false)
+	c.hears("old", "[invalidate [k]]")
 	writer.want(":1", "RPUSH", "queue", "x")
-	if first == "old" { // the requests came apart
-		c.hears("[invalidate [k]]")
-	} else {
-		c.hears("old", "[queue x]", "[invalidate [k]]")
-	}
+	c.hears("[queue x]")
 }
 
-// So it is if invalidations go to another connection.
+// An invalidation that goes to another connection during a blocking read is repeated after the reply.
 func TestTrackingRedirectBehindBlocking(t *testing.T) {
 	servers := startCluster(t, 2)
 	writer, target := servers.dial(0, "alice"), servers.tracking(1)
 	id := target.do("CLIENT", "ID")[1:]
 	c := servers.tracking(1, "REDIRECT", id)
 	c.want("+OK", "SET", "k", "old")
-	if _, err := io.WriteString(c, encode("GET", "k")+encode("BLPOP", "queue", "0")); err != nil {
-		t.Fatal(err)
-	}
-	awaitCondition(t, "it blocks", func() bool { return strings.Contains(writer.do("INFO", "clients"), "blocked_clients:1\r") })
+	c.pipeline("GET k", "XREAD BLOCK 0 STREAMS s 0")
+	c.hears("old")
+	writer.awaitBlocked("1")
 	writer.want("+OK", "SET", "k", "new")
 	target.hears("[invalidate [k]]")
-	writer.want(":1", "RPUSH", "queue", "x")
-	c.hears("old", "[queue x]")
-	target.hears("[invalidate [k]]")
+	writer.want("1-1", "XADD", "s", "1-1", "f", "v")
+	c.hears("[s [[1-1 [f v]]]]")
+	for !strings.Contains(target.reply(false), "[k]") { // that of s may come first
+	}
 }
 
 // A broadcast goes on after a lapse of the lease, although its client is blocked.

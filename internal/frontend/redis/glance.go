@@ -1,0 +1,34 @@
+package redis
+
+import (
+	"context"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/gateway/resp"
+)
+
+// glance tells of a user's database without opening it.
+func (s *Frontend) glance(ctx context.Context, user, name string) (none resp.Glimpse, err error) {
+	if strings.Contains(name, "@") {
+		return none, nil
+	}
+	rec, err := s.env.Router.Find(ctx, request(user, name))
+	if err != nil {
+		return none, err
+	}
+	if d := s.env.Media.PeekDatabase(rec.ID); d != nil {
+		return resp.Glimpse{DB: d}, nil
+	}
+	remote, err := s.env.Router.OwnerOf(ctx, rec.ID)
+	if err != nil {
+		return none, err
+	}
+	if remote != nil {
+		return none, &resp.Elsewhere{Connect: remote.Dialer(ALPN)}
+	}
+	head, err := s.env.Catalog.Head(ctx, rec.ID)
+	if err != nil || head.Keys == nil {
+		return none, err
+	}
+	return resp.Glimpse{Closed: true, Keys: *head.Keys}, nil
+}

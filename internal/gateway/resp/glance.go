@@ -1,0 +1,52 @@
+package resp
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/db"
+)
+
+// INFO is no use of a database: one that nobody else uses closes although an agent polls.
+
+// Glimpse is what is known of a database without opening it, or keeping it open. The zero value is nothing.
+type Glimpse struct {
+	// DB is set if it is open at this server. It may close at any time.
+	DB *db.DB
+	// Closed says that no server has it open, and that it has Keys keys, none of which expires.
+	Closed bool
+	Keys   int64
+}
+
+// startGlance is startOpening for INFO, which opens a database only if there is no glimpse of it.
+func (s *Server) startGlance(user, name string) *opening {
+	if s.o.Glance == nil || isReplay(user) {
+		return s.startOpening(user, name, false)
+	}
+	key := s.key(user, name) + "\x00glance"
+	if s.opening[key] != nil {
+		return s.opening[key]
+	}
+	o := &opening{done: make(chan struct{})}
+	s.opening[key] = o
+	s.l.wg.Go(func() {
+		defer close(o.done) // those who wait come after the posts
+		defer s.l.post(func() { delete(s.opening, key) })
+		ctx, cancel := context.WithTimeout(s.running, syncLimit)
+		defer cancel()
+		o.glimpse, o.err = s.o.Glance(ctx, user, name)
+		if o.db = o.glimpse.DB; o.glimpse != (Glimpse{}) || errors.As(o.err, new(*Elsewhere)) {
+			return
+		}
+		d, err := opened{Database: Database{DB: s.empty, Writer: true}, used: time.Now()}, error(nil)
+		if !errors.Is(o.err, atoll.ErrNotExist) || !Numbered(name) {
+			d, err = s.open(user, name, false)
+		}
+		if o.db, o.err, d.fresh = d.DB, err, false; err == nil {
+			s.hand(user, name, d)
+		}
+	})
+	return o
+}

@@ -1,0 +1,126 @@
+package resp
+
+import (
+	"bytes"
+	"context"
+	"strconv"
+	"sync/atomic"
+	"time"
+)
+
+// A command that may wait for other clients, such as BLPOP, goes to a remote primary by itself.
+// Meanwhile its client is not away but blocked, as at the primary: it gets earlier replies and
+// messages. A primary of this release says when the wait begins, in a notice before the reply.
+
+// waitNotice is followed by the id of the session at the primary, and a line end.
+const waitNotice = ">2\r\n+blocked\r\n:"
+
+// remoteWait is such a command between its request and its reply.
+type remoteWait struct {
+	id     atomic.Int64 // from the notice; 0 before that, and when the reply has come
+	ending bool
+}
+
+// waitsRemotely reports whether the primary owes the reply to a command that may wait.
+func (c *conn) waitsRemotely() bool { return c.far != nil && c.far.wait != nil }
+
+// isBlocked reports whether the client is known to wait for others, here or at the primary.
+func (c *conn) isBlocked() bool {
+	return c.wait != nil || c.waitsRemotely() && c.far.wait.id.Load() != 0
+}
+
+// waitRemotely is leaveFor for the exchange of a command that may wait.
+func (c *conn) waitRemotely(f *far, exchange func() func()) {
+	c.settleBeforeBlocking()
+	f.wait = &remoteWait{}
+	c.l.wg.Go(func() {
+		then := exchange()
+		c.l.post(func() {
+			if c.far != f { // the connection has ended
+				return
+			}
+			defer c.survive()
+			f.wait = nil
+			c.join()
+			then()
+			c.l.again = append(c.l.again, c)
+		})
+	})
+}
+
+// endRemoteWait closes the session's sending side. The primary then ends a wait without a reply,
+// and still answers if it has served the client.
+func (c *conn) endRemoteWait() {
+	if !c.waitsRemotely() || c.far.wait.ending {
+		return
+	}
+	c.far.wait.ending = true
+	nc := c.far.nc
+	c.l.wg.Go(func() {
+		half, ok := nc.(interface{ CloseWrite() error })
+		if !ok || nc.SetReadDeadline(time.Now().Add(syncLimit)) != nil || half.CloseWrite() != nil {
+			_ = nc.Close() // which the reader notices
+		}
+	})
+}
+
+// announceWait tells the server that has forwarded a command that it waits.
+func (c *conn) announceWait() {
+	if c.announcesWaits {
+		c.out = append(strconv.AppendInt(append(c.out, waitNotice...), c.id, 10), "\r\n"...)
+	}
+}
+
+// appendAnswer appends the next reply of a session, and takes the notices before it.
+func (f *far) appendAnswer(out []byte) (_ []byte, err error) {
+	for from := len(out); ; out = out[:from] {
+		if out, err = f.appendNext(out); f.wait == nil {
+			return out, err
+		}
+		digits, isNotice := bytes.CutPrefix(out[from:], []byte(waitNotice))
+		if err != nil || !isNotice {
+			f.wait.id.Store(0)
+			return out, err
+		}
+		id, _ := strconv.ParseInt(string(bytes.TrimSpace(digits)), 10, 64) // 0 tells nothing
+		f.wait.id.Store(id)
+	}
+}
+
+// unblockRemote answers CLIENT UNBLOCK for a client that waits at a remote primary. Its session
+// reads nothing meanwhile, so the request takes another connection.
+func (c *conn) unblockRemote(blocked *conn, failing bool) {
+	primary, g := blocked.far.primary, guest{User: blocked.user, DB: blocked.dbName, Proto: 2}
+	request := words("CLIENT", "UNBLOCK", strconv.FormatInt(blocked.far.wait.id.Load(), 10))
+	if failing {
+		request = append(request, []byte("ERROR"))
+	}
+	ask := func() ([]byte, error) {
+		ctx, cancel := context.WithTimeout(c.l.s.running, syncLimit)
+		defer cancel()
+		return primary.run(ctx, g, request)
+	}
+	if c.multi != nil { // a transaction cannot wait for the answer
+		if blocked.far.wait.id.Swap(0) == 0 {
+			c.int(0)
+			return
+		}
+		c.l.wg.Go(func() {
+			if _, err := ask(); err != nil {
+				c.l.s.log.Warn("client not unblocked at the primary", "err", err)
+			}
+		})
+		c.int(1)
+		return
+	}
+	c.leaveFor(func() func() {
+		reply, err := ask()
+		return func() {
+			if err != nil {
+				c.fail("TRYAGAIN the primary of the client's database cannot be reached")
+				return
+			}
+			c.out = append(c.out, reply...)
+		}
+	})
+}

@@ -1,0 +1,85 @@
+package server
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+)
+
+// wantKeyspace asks until INFO has learned of all databases, and compares their lines.
+func (c *redisClient) wantKeyspace(want string) {
+	c.t.Helper()
+	c.SetDeadline(time.Now().Add(2 * time.Minute))
+	for {
+		var n int
+		io.WriteString(c, "INFO\r\n")
+		_, err := fmt.Fscanf(c.r, "$%d\r\n", &n)
+		text := make([]byte, n+2)
+		if err == nil {
+			_, err = io.ReadFull(c.r, text)
+		}
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		if !strings.Contains(string(text), "databases_unknown:0") {
+			continue
+		}
+		if _, have, _ := strings.Cut(string(text), "# Keyspace\r\n"); !strings.HasPrefix(have, want) {
+			c.t.Errorf("INFO has %q, want %q", have, want)
+		}
+		return
+	}
+}
+
+// An agent that polls INFO, at any server, creates no database and keeps none open.
+func TestRedisInfoLetsDatabasesClose(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig(t, testDir(t), "--disk", testDir(t))
+	cfg.Redis = "127.0.0.1:0"
+	first := start(t, cfg, Options{})
+	cfg = testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0))
+	cfg.Redis = "127.0.0.1:0"
+	servers := []*Server{first, start(t, cfg, Options{})}
+	agents := []*redisClient{dialRedis(t, servers[0]), dialRedis(t, servers[1])}
+	poll := func(want string) {
+		t.Helper()
+		for _, agent := range agents {
+			agent.wantKeyspace(want)
+		}
+	}
+	write := func(reply, command string) {
+		c := dialRedis(t, first)
+		defer c.Close()
+		c.want(reply, command)
+	}
+	closeIdle := func(want string) {
+		t.Helper()
+		for _, s := range servers {
+			o, open := hosted(s, "db0")
+			for end := time.Now().Add(2 * time.Minute); open && !s.volumes.CloseID(t.Context(), o.ID); poll(want) {
+				if time.Now().After(end) {
+					t.Fatal("the database stays open")
+				}
+			}
+		}
+	}
+	isOpen := func() bool { return len(servers[0].volumes.Handles())+len(servers[1].volumes.Handles()) > 0 }
+
+	if poll("\r\n"); isOpen() {
+		t.Error("INFO has created a database")
+	}
+	for i, command := range []string{"SET a 1", "SET b 1"} {
+		write("+OK", command)
+		want := fmt.Sprintf("db0:keys=%d,expires=0", i+1)
+		poll(want)
+		closeIdle(want)
+		if poll(want); isOpen() {
+			t.Error("INFO has opened the database")
+		}
+	}
+	write(":1", "EXPIRE a 100000")
+	closeIdle("db0:keys=2,expires=1")
+	poll("db0:keys=2,expires=1")
+}
