@@ -27,7 +27,7 @@ func serverCommands() []commandRow {
 		{"config", -2, admin, 0, 0, 0, (*conn).configure},
 		{"command", -1, 0, 0, 0, 0, (*conn).describe},
 		{"info", -1, 0, 0, 0, 0, (*conn).info},
-		{"monitor", 1, notMulti, 0, 0, 0, (*conn).monitor},
+		{"monitor", 1, 0, 0, 0, 0, (*conn).monitor},
 		{"time", 1, 0, 0, 0, 0, (*conn).time},
 		{"dbsize", 1, read, 0, 0, 0, (*conn).dbsize},
 		{"flushdb", -1, write, 0, 0, 0, (*conn).flushdb},
@@ -40,7 +40,7 @@ func serverCommands() []commandRow {
 		{"wait", 3, 0, 0, 0, 0, (*conn).waitCopies},
 		{"waitaof", 4, 0, 0, 0, 0, (*conn).waitDurable},
 		{"save", 1, notMulti, 0, 0, 0, (*conn).save},
-		{"bgsave", -1, notMulti, 0, 0, 0, (*conn).save},
+		{"bgsave", -1, 0, 0, 0, 0, (*conn).save},
 		{"lastsave", 1, 0, 0, 0, 0, (*conn).lastsave},
 		{"slowlog", -2, 0, 0, 0, 0, (*conn).slowlog},
 		{"latency", -2, 0, 0, 0, 0, (*conn).slowlog},
@@ -966,6 +966,8 @@ func (c *conn) waitDurable(_ *db.Tx, a [][]byte) {
 func (c *conn) save(_ *db.Tx, a [][]byte) {
 	if is(a[0], "save") {
 		c.ok() // everything is on the disks already
+	} else if c.multi != nil {
+		c.status("Background saving scheduled")
 	} else {
 		c.status("Background saving started")
 	}

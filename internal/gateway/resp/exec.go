@@ -58,6 +58,8 @@ func (c *conn) plan() (p plan, refusal string) {
 				x := p.part("db" + strconv.Itoa(n))
 				x.used, x.flushes = true, true
 			}
+		case name == "role":
+			p.part(at).used = true
 		case leadsElsewhere(q, at):
 			return nil, "EXECABORT a transaction can not move or copy to another database"
 		case logsIn(q) && c.l.s.o.Login != nil && i < len(c.multi.list)-1:

@@ -12,7 +12,7 @@ import (
 
 // runsAtPrimary reports whether the primary has to run a command of a transaction.
 func (q queued) runsAtPrimary() bool {
-	return q.cmd.forwarded() || q.cmd.name == "flushall" || q.runsAtBoth()
+	return q.cmd.forwarded() || q.cmd.name == "flushall" || q.cmd.name == "role" || q.runsAtBoth()
 }
 
 // runsAtGateway reports whether the client's own server has to.

@@ -15,6 +15,10 @@ import (
 const maxMonitorLine = 64 << 10
 
 func (c *conn) monitor(_ *db.Tx, _ [][]byte) {
+	if c.multi != nil {
+		c.fail("ERR MONITOR isn't allowed for DENY BLOCKING client")
+		return
+	}
 	if c.subs.count() > 0 {
 		c.fail("ERR MONITOR is not allowed while subscribed")
 		return

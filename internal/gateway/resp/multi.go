@@ -189,7 +189,7 @@ func (c *conn) blockFor(tx *db.Tx, a, keys [][]byte, wait time.Duration, at int,
 		on.clients[string(key)] = append(on.clients[string(key)], c)
 	}
 	c.wait = w
-	c.announceWait()
+	c.announceWait(a)
 	if wait > 0 {
 		w.timer = time.AfterFunc(wait, func() { c.l.post(func() { c.giveUp(w, w.none) }) })
 	}

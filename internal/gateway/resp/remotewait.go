@@ -6,18 +6,22 @@ import (
 	"strconv"
 	"sync/atomic"
 	"time"
+
+	"github.com/atollstore/atoll/internal/medium/db"
 )
 
 // A command that may wait for other clients, such as BLPOP, goes to a remote primary by itself.
 // Meanwhile its client is not away but blocked, as at the primary: it gets earlier replies and
 // messages. A primary of this release says when the wait begins, in a notice before the reply.
 
-// waitNotice is followed by the id of the session at the primary, and a line end.
-const waitNotice = ">2\r\n+blocked\r\n:"
+// waitNotice begins the notice. Two strings follow: the id of the session at the primary, and the
+// request to send if the wait has to begin anew, which is empty if that is the same.
+const waitNotice = ">3\r\n$7\r\nblocked\r\n"
 
 // remoteWait is such a command between its request and its reply.
 type remoteWait struct {
 	id     atomic.Int64 // from the notice; 0 before that, and when the reply has come
+	again  []byte       // from the notice; the loop reads it after the exchange
 	ending bool
 }
 
@@ -40,6 +44,10 @@ func (c *conn) waitRemotely(f *far, exchange func() func()) {
 				return
 			}
 			defer c.survive()
+			if again := f.wait.again; len(again) > 0 {
+				f.request = again
+				c.passCaching()
+			}
 			f.wait = nil
 			c.join()
 			then()
@@ -65,10 +73,17 @@ func (c *conn) endRemoteWait() {
 }
 
 // announceWait tells the server that has forwarded a command that it waits.
-func (c *conn) announceWait() {
-	if c.announcesWaits {
-		c.out = append(strconv.AppendInt(append(c.out, waitNotice...), c.id, 10), "\r\n"...)
+func (c *conn) announceWait(a [][]byte) {
+	if !c.announcesWaits {
+		return
 	}
+	var again []byte
+	if is(a[0], "xread") { // which has ids in the place of "$" now
+		again = appendRequest(nil, a...)
+	}
+	c.out = append(c.out, waitNotice...)
+	c.text(strconv.FormatInt(c.id, 10))
+	c.bulk(again)
 }
 
 // appendAnswer appends the next reply of a session, and takes the notices before it.
@@ -77,13 +92,15 @@ func (f *far) appendAnswer(out []byte) (_ []byte, err error) {
 		if out, err = f.appendNext(out); f.wait == nil {
 			return out, err
 		}
-		digits, isNotice := bytes.CutPrefix(out[from:], []byte(waitNotice))
-		if err != nil || !isNotice {
+		if err != nil || !bytes.HasPrefix(out[from:], []byte(waitNotice)) {
 			f.wait.id.Store(0)
 			return out, err
 		}
-		id, _ := strconv.ParseInt(string(bytes.TrimSpace(digits)), 10, 64) // 0 tells nothing
-		f.wait.id.Store(id)
+		if notice := bulkStrings(out[from:]); len(notice) == 3 {
+			id, _ := db.ParseInt(notice[1]) // 0 tells nothing
+			f.wait.again = bytes.Clone(notice[2])
+			f.wait.id.Store(id)
+		}
 	}
 }
 

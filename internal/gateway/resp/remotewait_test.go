@@ -124,6 +124,33 @@ func TestHalfCloseAtAnyServer(t *testing.T) {
 	})
 }
 
+// A wait for new entries that is sent again misses none that came in between.
+func TestRetriedReadMissesNoEntry(t *testing.T) {
+	c := startCluster(t, 2)
+	near, reader, observer := c.dial(0, "alice"), c.dial(1, "alice"), c.dial(1, "alice")
+	near.want("1-0", "XADD", "s", "1", "f", "old")
+	reader.send("XREAD", "BLOCK", "0", "STREAMS", "s", "$")
+	observer.awaitBlocked("1")
+	gate := make(chan struct{})
+	c.mu.Lock()
+	c.gate = gate
+	c.mu.Unlock()
+	near.want(":1", "CLIENT", "KILL", "TYPE", "normal") // the session
+	<-gate
+	near.want("2-0", "XADD", "s", "2", "f", "new")
+	gate <- struct{}{}
+	reader.hears("[[s [[2-0 [f new]]]]]")
+}
+
+func TestTransactionTakesServerCommands(t *testing.T) {
+	atBothServers(t, func(t *testing.T, dial func(string) *client) {
+		x := dial("alice")
+		x.pipeline("MULTI", "ROLE", "BGSAVE", "MONITOR", "EXEC", "INCR n")
+		x.hears("+OK", "+QUEUED", "+QUEUED", "+QUEUED",
+			"[[master :0 []] +Background saving scheduled -ERR MONITOR isn't allowed for DENY BLOCKING client]", ":1")
+	})
+}
+
 // Servers of the release neither ask for the notice of a wait nor send one.
 func TestWaitsWithOlderServers(t *testing.T) {
 	c := startCluster(t, 2)

@@ -21,7 +21,7 @@ func transferCommands() []commandRow {
 		{"migrate", -6, admin | notMulti, 3, 3, 1, (*conn).migrate},
 		{"replicaof", -3, admin | notMulti, 0, 0, 0, (*conn).replicaof},
 		{"slaveof", -3, admin | notMulti, 0, 0, 0, (*conn).replicaof},
-		{"role", 1, notMulti, 0, 0, 0, (*conn).role},
+		{"role", 1, 0, 0, 0, 0, (*conn).role},
 		{"replconf", -1, notMulti, 0, 0, 0, (*conn).replconf},
 		{"sync", 1, notMulti, 0, 0, 0, (*conn).sync},
 	}
@@ -239,34 +239,45 @@ func (f *follower) start(old *follower) (remark string, err error) {
 }
 
 func (c *conn) role(_ *db.Tx, a [][]byte) {
+	if c.multi != nil { // which runs at the primary
+		c.roleOf(c.follower())
+		return
+	}
 	c.atPrimary(a, false, func(o opened, f *follower) func() {
 		o.leave()
-		return func() {
-			if f == nil {
-				c.array(3)
-				c.text("master")
-				c.int(0)
-				c.array(0)
-				return
-			}
-			st := f.status()
-			c.array(5)
-			c.text("slave")
-			c.text(f.source.host)
-			c.int(f.source.port)
-			c.text(st.describe())
-			c.int(st.offset())
-		}
+		return func() { c.roleOf(f) }
 	})
 }
 
-// replicationInfo is the section of INFO. It knows of a follower at its primary only.
-func (c *conn) replicationInfo() string {
+func (c *conn) roleOf(f *follower) {
+	if f == nil {
+		c.array(3)
+		c.text("master")
+		c.int(0)
+		c.array(0)
+		return
+	}
+	st := f.status()
+	c.array(5)
+	c.text("slave")
+	c.text(f.source.host)
+	c.int(f.source.port)
+	c.text(st.describe())
+	c.int(st.offset())
+}
+
+// follower returns that of the selected database, if it has one at this server.
+func (c *conn) follower() *follower {
 	var d *db.DB
 	if o := c.l.s.known(c.user, c.dbName); o != nil {
 		d = o.DB
 	}
-	f := c.l.s.followers.find(c.user, c.dbName, d)
+	return c.l.s.followers.find(c.user, c.dbName, d)
+}
+
+// replicationInfo is the section of INFO. It knows of a follower at its primary only.
+func (c *conn) replicationInfo() string {
+	f := c.follower()
 	if f == nil {
 		return "role:master\r\nconnected_slaves:0\r\nmaster_repl_offset:0\r\n"
 	}

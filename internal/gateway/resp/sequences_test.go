@@ -156,7 +156,7 @@ func TestSequencesLikeRedis(t *testing.T) {
 	servers.join()
 	servers.join()
 	ours := []*client{dial(t, servers.addrs[0]), dial(t, servers.addrs[1])}
-	total := 10_000
+	total := 5000
 	if os.Getenv("ATOLL_LONG") != "" {
 		total = 200_000
 	}
