@@ -106,7 +106,7 @@ func (s *shelf) put(key, val []byte) {
 	if val == nil {
 		n = noRecord
 	}
-	if r != nil && int(binary.NativeEndian.Uint16(r[2:])) == n { // as long as it was
+	if r != nil && len(val) != noRecord && int(binary.NativeEndian.Uint16(r[2:])) == n { // as long as it was
 		copy(r[4+len(key):], val)
 		return
 	}

@@ -89,3 +89,17 @@ func TestKnownErrsSeldom(t *testing.T) {
 		t.Fail()
 	}
 }
+
+// The length of a value may equal the mark for no record.
+func TestShelfTakesNoLengthForNone(t *testing.T) {
+	s := newShelf(&Memory{shelves: 1 << 20})
+	s.put([]byte("long"), nil)
+	s.put([]byte("next"), []byte("value"))
+	s.put([]byte("long"), make([]byte, noRecord))
+	if val, ok := s.get([]byte("long")); ok && len(val) != noRecord {
+		t.Errorf("the long record has %d bytes", len(val))
+	}
+	if val, _ := s.get([]byte("next")); string(val) != "value" {
+		t.Errorf("its neighbor is %q", val)
+	}
+}
