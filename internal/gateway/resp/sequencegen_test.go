@@ -184,6 +184,10 @@ func comparable(a []string) bool {
 		return !after("block", func(ms string) bool { return ms != "1" && !ends(ms) }) && !slices.Contains(a, "+") // which is Redis 7.4's
 	case "xclaim", "xautoclaim":
 		return !short(at(4))
+	case "xgroup": // Atoll takes options twice
+		return len(a) <= 7 || len(a) == 8 && a[1] == "create"
+	case "pfadd", "pfmerge": // Redis caches the count in the string
+		return !strings.HasPrefix(at(1), "k")
 	case "xpending":
 		return !after("idle", short)
 	case "srandmember", "hrandfield", "zrandmember": // Atoll has a limit

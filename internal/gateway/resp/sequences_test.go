@@ -76,7 +76,17 @@ func (r *typedReply) normalize(a []string) {
 	if r.kind == '-' || r.kind == '+' || r.kind == '*' && r.parts == nil {
 		return
 	}
-	switch name := strings.ToLower(a[0]); name {
+	name := strings.ToLower(a[0])
+	if strings.HasPrefix(strings.TrimPrefix(name, "b"), "z") {
+		r.each(func(r *typedReply) {
+			if r.text == "-0" { // which Atoll stores as 0
+				r.text = "0"
+			}
+		})
+	}
+	switch name {
+	case "dbsize": // Redis counts expired keys for a while
+		r.text = ""
 	case "hkeys", "hvals", "smembers", "sinter", "sunion", "sdiff", "spop", "keys":
 		r.sortParts(1)
 	case "sort", "sort_ro":
@@ -180,5 +190,23 @@ func TestSequencesLikeRedis(t *testing.T) {
 			}
 			break
 		}
+	}
+}
+
+// Records of about 64 KiB meet the limit of the lengths in the database's cache.
+func TestValuesOfEveryLengthNear64KiB(t *testing.T) {
+	x := startCluster(t, 1).dial(0, "alice")
+	for n := 1<<16 - 40; n <= 1<<16; n++ {
+		key, value := fmt.Sprint("k", n), strings.Repeat("x", n)
+		x.runAll(fmt.Sprintf("HSET %s f v other v\nHDEL %[1]s f\nSET s%[1]s v\nDEL s%[1]s", key))
+		x.do("HSET", key, "f", value)
+		x.do("SET", "s"+key, value)
+	}
+	for i := range 20 { // so that the turns forget their own copies
+		x.do("EVAL", "for i = 1, 1000 do redis.call('set', ARGV[1] .. ':' .. i, i) end", "0", fmt.Sprint(i))
+	}
+	for n := 1<<16 - 40; n <= 1<<16; n++ {
+		x.want(fmt.Sprint(":", n), "HSTRLEN", fmt.Sprint("k", n), "f")
+		x.want(fmt.Sprint(":", n), "STRLEN", fmt.Sprint("sk", n))
 	}
 }

@@ -114,7 +114,7 @@ const pacing = `
 set ::unanswered {}
 proc pace {call op} {
     lassign $call - id method
-    if {$::unanswered ne {} && $::unanswered ne $id && $method ne "info"} {after 200}
+    if {$::unanswered ne {} && $::unanswered ne $id && $method ne "info"} {after 40}
     set ::unanswered {}
     if {[info exists ::redis::deferred($id)] && $::redis::deferred($id) && $method ne "read"} {set ::unanswered $id}
 }
