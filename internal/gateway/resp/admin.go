@@ -579,6 +579,9 @@ func (c *conn) clientKill(a [][]byte) {
 		n++
 		if o == c {
 			c.leave()
+		} else if o.waitsRemotely() { // it gets an element that the primary takes before it hears of this
+			o.unblock()
+			o.leave()
 		} else {
 			o.close()
 		}
@@ -846,13 +849,14 @@ func (c *conn) commandInfo(cmd *command) {
 }
 
 // turnForLook returns the turn of a database, nil if it has been closed. In a transaction it keeps
-// the turns that there are, and is nil too if it would have to wait.
-func (c *conn) turnForLook(d *db.DB) *db.Tx {
+// the turns that there are. There, and for one that is not held and so may be closing, it is nil
+// too if it would have to wait.
+func (c *conn) turnForLook(d *db.DB, held bool) *db.Tx {
 	l := c.l
 	if c.multi != nil && c.multi.running {
 		return c.turnBeside(d)
 	}
-	if !l.mayEnter(d) || !l.enter(d) {
+	if !held && l.tryTurn(d) == nil || !l.mayEnter(d) || !l.enter(d) {
 		return nil
 	}
 	c.uses(d)

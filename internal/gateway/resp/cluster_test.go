@@ -20,10 +20,11 @@ import (
 
 // cluster is servers that know of each other. The first has all databases open.
 type cluster struct {
-	t     *testing.T
-	tls   *tls.Config
-	addrs []string
-	first *shelf
+	t       *testing.T
+	tls     *tls.Config
+	addrs   []string
+	first   *shelf
+	servers []*resp.Server
 	// noLogin lets everyone in at the servers that join from now on.
 	noLogin bool
 
@@ -88,7 +89,7 @@ func (c *cluster) join() {
 	}
 	ln, peer := c.listen()
 	addr, s := start(c.t, o, ln)
-	if name == "0" {
+	if c.servers = append(c.servers, s.server); name == "0" {
 		c.first = s
 	}
 	c.mu.Lock()

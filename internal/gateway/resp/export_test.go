@@ -131,6 +131,9 @@ func (s *Server) IdleAround(fn func()) {
 	s.eachConn(func(*conn) { s.reap(time.Now()) })
 }
 
+// FillScriptCache acts as if there were no room for another script.
+func (s *Server) FillScriptCache() { s.eachConn(func(*conn) { s.scripts.bytes = scriptsMemory }) }
+
 // ForgetScripts acts as if the cache of scripts had overflowed.
 func (s *Server) ForgetScripts() { s.eachConn(func(*conn) { s.scripts.flush() }) }
 

@@ -214,7 +214,7 @@ func (c *conn) forward(cmd *command, a [][]byte) {
 	}
 	f.blocking = cmd.waits(a)
 	f.watching = f.watching || cmd.name == "watch"
-	f.mute = c.mute.off || c.mute.skip
+	f.mute = c.silent
 }
 
 // withScript turns EVALSHA into EVAL, as the other server may not know the script. Once in a
@@ -336,13 +336,19 @@ func (c *conn) takeBack(f *far, done int) {
 	if done < len(f.starts) {
 		p := &c.parser
 		p.rest, p.pos, p.left = append(f.request[f.starts[done]:], p.rest...), 0, 0
+		if f.mute && f.multi == nil && !c.mute.off { // a muted command is alone in its request
+			c.mute.skip = true
+		}
 	}
 	if m != nil {
 		if f.watched { // nobody knows what has happened to these keys
 			c.watched = append(c.watched, watch{})
 		}
+		from := len(c.out)
 		c.multi = m
-		c.exec(nil, nil)
+		if c.exec(nil, nil); f.mute {
+			c.out = c.out[:from]
+		}
 	}
 }
 

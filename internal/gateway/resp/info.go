@@ -196,7 +196,7 @@ func (c *conn) evaluate(reports []report) *survey {
 				continue
 			}
 			i := number(r.name[2:])
-			if tx := c.turnForLook(o.DB); tx != nil {
+			if tx := c.turnForLook(o.DB, r.glimpse.DB == nil); tx != nil {
 				v.census[i], v.changes = tx.Census(), v.changes+tx.Seq()
 			}
 			if !v.census[i].Counted {

@@ -151,6 +151,35 @@ func TestTransactionTakesServerCommands(t *testing.T) {
 	})
 }
 
+// What the primary has taken for a client is delivered although that is killed meanwhile.
+func TestKilledClientSwallowsNothing(t *testing.T) {
+	atBothServers(t, func(t *testing.T, dial func(string) *client) {
+		other := dial("alice")
+		other.want(":0", "LLEN", "jobs")
+		for range 10 {
+			worker := dial("alice")
+			id := worker.do("CLIENT", "ID")[1:]
+			worker.send("BLPOP", "jobs", "0")
+			other.awaitBlocked("1")
+			other.pipeline("CLIENT KILL ID "+id, "RPUSH jobs one")
+			other.hears(":1", ":1")
+			got, _ := io.ReadAll(worker.r) // a reset is an end too
+			if left := other.do("LPOP", "jobs"); (left == "one") == (len(got) > 0) {
+				t.Fatalf("the client got %q, and %s is left", got, left)
+			}
+		}
+	})
+}
+
+// A reply that is not wanted stays so when its command is sent again.
+func TestMutedRetry(t *testing.T) {
+	c := startCluster(t, 2)
+	c.dyingPrimary("n")
+	x := c.dial(1, "alice")
+	x.pipeline("CLIENT REPLY SKIP", "GET n", "INCR n")
+	x.hears(":1")
+}
+
 // Servers of the release neither ask for the notice of a wait nor send one.
 func TestWaitsWithOlderServers(t *testing.T) {
 	c := startCluster(t, 2)
@@ -212,6 +241,13 @@ func TestScriptCacheAtAnyServer(t *testing.T) {
 		}
 	}
 
+	// Forwarded scripts displace none that was loaded.
+	loaded := far.do("SCRIPT", "LOAD", "return(8)")
+	c.servers[1].FillScriptCache()
+	far.want(":9", "EVAL", "return(9)", "0")
+	far.want(":8", "EVALSHA", loaded, "0")
+	far.want("+OK", "SCRIPT", "FLUSH")
+
 	// What SCRIPT EXISTS has confirmed runs although the primary has forgotten it.
 	far.want(":7", "EVAL", "return(7)", "0")
 	c.first.server.ForgetScripts()
@@ -223,8 +259,7 @@ func TestScriptCacheAtAnyServer(t *testing.T) {
 func TestMutedRepliesAtAnyServer(t *testing.T) {
 	atBothServers(t, func(t *testing.T, dial func(string) *client) {
 		x := dial("alice")
-		x.want(":1", "INCR", "n")
-		x.pipeline("CLIENT REPLY SKIP", "INCR n", "INCR n", "CLIENT REPLY OFF", "INCR n", "FLUSHALL", "INFO", "BLPOP jobs 0.001", "INCR n", "CLIENT REPLY ON", "INCR n")
+		x.pipeline("CLIENT REPLY SKIP", "INCR n", "CLIENT REPLY SKIP", "INCR n", "INCR n", "CLIENT REPLY OFF", "INCR n", "FLUSHALL", "INFO", "BLPOP jobs 0.001", "INCR n", "CLIENT REPLY ON", "INCR n")
 		x.hears(":3", "+OK", ":2")
 	})
 }

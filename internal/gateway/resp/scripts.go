@@ -98,6 +98,9 @@ func (r *scripts) load(text []byte) (*script, error) {
 		return nil, fmt.Errorf("Error compiling script (new function): %w", err)
 	}
 	size := len(text) + s.chunk.Size()
+	if r.bytes+size > scriptsMemory {
+		r.dropForwarded()
+	}
 	if r.bytes += size; r.bytes > scriptsMemory {
 		clear(r.bySum)
 		r.bytes = size
@@ -106,13 +109,23 @@ func (r *scripts) load(text []byte) (*script, error) {
 	return s, nil
 }
 
-// loadForwarded makes the script of an EVAL known that runs at another server, which reports its errors.
+// loadForwarded makes the script of an EVAL known that runs at another server, which reports its
+// errors. It takes only short ones, and only while there is so much room that none displaces another.
 func (r *scripts) loadForwarded(text []byte) {
-	if r.bySum[sumOf(text)] != nil {
+	if len(text) > readSize || r.bytes > scriptsMemory/2 || r.bySum[sumOf(text)] != nil {
 		return
 	}
 	if s, err := r.load(text); err == nil {
 		s.forwarded = true
+	}
+}
+
+func (r *scripts) dropForwarded() {
+	for sum, s := range r.bySum {
+		if s.forwarded {
+			r.bytes -= len(s.text) + s.chunk.Size()
+			delete(r.bySum, sum)
+		}
 	}
 }
 

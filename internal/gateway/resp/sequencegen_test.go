@@ -155,6 +155,11 @@ func (g *sequenceGenerator) spoil(a []string) []string {
 	return a
 }
 
+// unsorted reports whether a SORT has a BY that may give its elements no order.
+func unsorted(a []string) bool {
+	return slices.ContainsFunc(a, func(arg string) bool { return strings.EqualFold(arg, "by") })
+}
+
 // comparable reports whether a command has one right reply, which comes soon.
 func comparable(a []string) bool {
 	short := func(arg string) bool { // a time that may pass during the test
@@ -188,6 +193,8 @@ func comparable(a []string) bool {
 		return len(a) <= 7 || len(a) == 8 && a[1] == "create"
 	case "pfadd", "pfmerge": // Redis caches the count in the string
 		return !strings.HasPrefix(at(1), "k")
+	case "sort", "sort_ro": // a set has no order of its own
+		return !unsorted(a) || !slices.Contains(a, "store") && !slices.Contains(a, "limit")
 	case "xpending":
 		return !after("idle", short)
 	case "srandmember", "hrandfield", "zrandmember": // Atoll has a limit

@@ -90,7 +90,7 @@ func (r *typedReply) normalize(a []string) {
 	case "hkeys", "hvals", "smembers", "sinter", "sunion", "sdiff", "spop", "keys":
 		r.sortParts(1)
 	case "sort", "sort_ro":
-		if slices.ContainsFunc(a, func(arg string) bool { return strings.EqualFold(arg, "nosort") || arg == "w*" }) {
+		if unsorted(a) {
 			r.sortParts(1)
 		}
 	case "hgetall":
@@ -190,6 +190,15 @@ func TestSequencesLikeRedis(t *testing.T) {
 			}
 			break
 		}
+	}
+}
+
+func TestTinyIncrements(t *testing.T) {
+	x := startCluster(t, 1).dial(0, "alice")
+	for _, tiny := range []string{"0x1p-2000000000", "1e-99999999"} {
+		x.want("0", "INCRBYFLOAT", "zero", tiny)
+		x.want(":1", "HSET", tiny, "f", tiny)
+		x.want("0", "HINCRBYFLOAT", tiny, "f", "0")
 	}
 }
 

@@ -200,6 +200,8 @@ func parseBig(s string) *big.Float {
 		return nil
 	} else if math.IsInf(f, 0) {
 		return new(big.Float).SetInf(f < 0)
+	} else if f == 0 { // printing a tiny number would take hours
+		return new(big.Float)
 	}
 	f, _, err := big.ParseFloat(s, base, 64, big.ToNearestEven)
 	if err != nil {
