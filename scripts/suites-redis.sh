@@ -34,7 +34,7 @@ elif ! fetch; then
 fi
 mkdir -p "$dir/redis/src"
 ln -s "$(command -v redis-cli)" "$(command -v redis-benchmark)" "$dir/redis/src"
-ATOLL_REDIS_SOURCE=$dir/redis "${GO:-go}" test ./internal/gateway/resp -count=1 -timeout 30m -v -run TestRedisSuite "$@"
+ATOLL_REDIS_SOURCE=$dir/redis "${GO:-go}" test ./internal/gateway/resp -count=1 -timeout 1h -v -run TestRedisSuite "$@"
 
 timeout 600 npm install --silent --no-save --ignore-scripts --prefix "$dir/node" \
   bullmq@5 bottleneck@2 ioredis@5 socket.io@4 socket.io-client@4 @socket.io/redis-adapter@8
