@@ -24,6 +24,7 @@ const (
 	FileIndex      Name = "file-index"
 	Inodes         Name = "inodes"
 	SegmentIndexes Name = "segment-indexes"
+	Imports        Name = "imports"
 )
 
 type kind int
@@ -63,6 +64,8 @@ func table() []row {
 		{FileIndex, cache, 30},
 		{Inodes, cache, 10},
 		{SegmentIndexes, cache, 20},
+		// Records that imports sort. They leave only as more arrive, so this is what the rest leaves in any case.
+		{Imports, cache, 20},
 	}
 }
 

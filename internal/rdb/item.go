@@ -61,6 +61,7 @@ const (
 type Item struct {
 	Kind        Kind
 	Type        Type
+	TimedFields bool // of a Key: fields of the hash may have an expiry
 	Name, Value []byte
 	Fields      [][]byte
 	ID, Deleted ID

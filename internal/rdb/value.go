@@ -75,7 +75,8 @@ func (r *Reader) object(encoding byte, expiry int64) {
 	} else if typ == 0 {
 		r.unsupported("a value of the unknown type %d", encoding)
 	}
-	r.emit(Item{Kind: Key, Type: typ, Name: r.key, Time: expiry})
+	timed := typ == Hash && encoding >= typeValkeyTimedHash
+	r.emit(Item{Kind: Key, Type: typ, TimedFields: timed, Name: r.key, Time: expiry})
 	switch typ {
 	case String:
 		r.stringValue()

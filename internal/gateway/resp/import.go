@@ -19,7 +19,7 @@ import (
 )
 
 // An import turns one of the databases in Redis's files into one of ours. Snapshots go to the
-// database directly (loader.go), and commands run as those of a client do (replay.go).
+// database directly (bulkload.go, loader.go), and commands run as those of a client do (replay.go).
 
 // ImportOptions say what an import takes.
 type ImportOptions struct {
@@ -190,10 +190,15 @@ func (im *importer) takes(number int64) (bool, error) {
 
 // snapshot loads an RDB file.
 func (im *importer) snapshot(ctx context.Context, r *rdb.Reader) error {
-	l := newLoader(ctx, im.db)
+	bulk, err := im.db.BeginBulk(ctx)
+	if err != nil {
+		return err
+	}
+	defer bulk.Close()
+	l, fast := newLoader(ctx, im.db), bulkLoader{bulk: bulk, split: im.db.Split()}
 	var number int64
 	var taken bool
-	err := r.Snapshot(func(it *rdb.Item) (err error) {
+	err = r.Snapshot(func(it *rdb.Item) (err error) {
 		defer im.large.Release()
 		switch it.Kind {
 		case rdb.Database:
@@ -210,15 +215,24 @@ func (im *importer) snapshot(ctx context.Context, r *rdb.Reader) error {
 		if err := storable(it, im.db.Split()); err != nil {
 			return err
 		}
-		if itemBytes(it) <= batchBytes {
-			return l.add(it, r.Offset())
+		large := itemBytes(it) > batchBytes
+		if large {
+			if err := im.large.Wait(ctx, inputCopies*itemBytes(it)); err != nil {
+				return err
+			}
 		}
-		if err := im.large.Wait(ctx, inputCopies*itemBytes(it)); err != nil {
+		if done, err := fast.add(it, r.Offset()); done || err != nil {
 			return err
 		}
-		return l.addLarge(it, r.Offset())
+		if large {
+			return l.addLarge(it, r.Offset())
+		}
+		return l.add(it, r.Offset())
 	})
-	return cmp.Or(l.close(err == nil), err) // the loader's error is about an earlier place
+	if err = cmp.Or(l.close(err == nil), err); err == nil { // the loader's error is about an earlier place
+		err = bulk.Finish()
+	}
+	return placeDuplicate(err)
 }
 
 // ReserveImport waits for the memory of an import. Call it before the database is closed to others.

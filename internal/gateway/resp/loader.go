@@ -3,10 +3,8 @@ package resp
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"sync"
 
-	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/rdb"
 )
@@ -23,8 +21,8 @@ const (
 	unsyncedBytes = 4 << 20
 )
 
-// loader stores the keys of a snapshot in batches, in a goroutine of its own. So parsing and
-// storing overlap, and no turn waits for input.
+// loader stores the keys of a snapshot that bulkLoader leaves, in batches and in a goroutine of its
+// own. So parsing and storing overlap, and no turn waits for input.
 type loader struct {
 	filling    *batch
 	full, free chan *batch
@@ -156,7 +154,7 @@ func (l *loader) storeItem(tx *db.Tx, it *rdb.Item) error {
 	case rdb.Key:
 		b.begin(it.Name, kindOf(it.Type))
 		if l.expiry = it.Time; tx.Exists(db.None, b.key) {
-			return fmt.Errorf("the key occurs twice: %w", atoll.ErrCorrupt)
+			return errKeyTwice
 		}
 	case rdb.EndKey:
 		if l.expiry != 0 {

@@ -204,7 +204,7 @@ func TestKeysDoNotExpireDuringAnImport(t *testing.T) {
 	o.Want("OK", "SET", "writable", "again")
 }
 
-func golden(t *testing.T, server string) []byte {
+func golden(t testing.TB, server string) []byte {
 	file, err := os.ReadFile("../../rdb/testdata/" + server + ".rdb")
 	if err != nil {
 		t.Fatal(err)

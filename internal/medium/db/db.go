@@ -48,6 +48,8 @@ type DB struct {
 	ignorant bool
 	census   census
 
+	bulkLoads int // that have finished
+
 	failure atomic.Pointer[error]
 	durable atomic.Uint64 // the last batch that is on all copies
 	groups  struct {

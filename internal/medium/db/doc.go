@@ -33,6 +33,11 @@
 // state: they find what they found before, so the result is the same, and
 // counters that others moved need no merging.
 //
+// # Imports
+//
+// A Bulk fills an empty database past the turns: it sorts records in memory and gives them to the
+// index as tables.
+//
 // # Invariants
 //
 //	T1  A batch holds whole units: a command, a function of Update, an EXEC. After

@@ -138,7 +138,7 @@ func (db *DB) learn() {
 		return
 	}
 	tx.shelf.known = known{learn: true, vain: vainLooks} // what is written from now on
-	snap := db.index.NewSnapshot()
+	snap, loads := db.index.NewSnapshot(), db.bulkLoads
 	tx.Leave()
 	found := known{all: true}
 	err := db.learnFrom(snap, &found)
@@ -150,7 +150,7 @@ func (db *DB) learn() {
 	}
 	tx = db.Enter()
 	defer tx.Leave()
-	if k := &tx.shelf.known; k.learn { // it did not give up, nor was all cleared
+	if k := &tx.shelf.known; k.learn && loads == db.bulkLoads { // it did not give up, nor was all cleared or loaded
 		k.learn, k.all = false, found.all
 		k.parts, k.bytes = append(found.parts, k.parts...), k.bytes+found.bytes
 	}

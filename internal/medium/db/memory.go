@@ -19,6 +19,8 @@ type Memory struct {
 	shelved atomic.Int64 // bytes that they have
 	users   atomic.Int64
 	open    sync.Map // the users, *DB as keys
+
+	imports *budget.Share // for the records that bulk loads sort
 }
 
 // NewMemory returns a share of memory: for blocks of tables, for records, and for
@@ -26,14 +28,15 @@ type Memory struct {
 // those that tell where keys are.
 func NewMemory(bytes int64) *Memory {
 	index := pebblefs.NewMemory(budget.NewCacheShare(budget.DatabaseIndex, bytes/2), budget.NewShare(budget.Memtables, bytes*3/8))
-	return &Memory{index: index, records: bytes / 24, shelves: bytes / 4, known: bytes * 3 / 16}
+	return &Memory{index: index, records: bytes / 24, shelves: bytes / 4, known: bytes * 3 / 16,
+		imports: budget.NewCacheShare(budget.Imports, bytes/4)}
 }
 
 // MemoryFrom returns memory that draws on the shares of a pool. Shelves have only what is lent.
 func MemoryFrom(p *budget.Pool) *Memory {
 	records := p.Share(budget.Records)
 	m := &Memory{index: pebblefs.NewMemory(p.Share(budget.DatabaseIndex), p.Share(budget.Memtables)),
-		records: records.Ceiling() / 32, known: records.Ceiling() / 7}
+		records: records.Ceiling() / 32, known: records.Ceiling() / 7, imports: p.Share(budget.Imports)}
 	records.SetCache(shelves{m})
 	return m
 }

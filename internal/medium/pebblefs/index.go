@@ -26,6 +26,9 @@ type Index struct {
 	scheduler scheduler
 	upkeep    upkeep
 	unsynced  atomic.Bool // Commit has applied a batch without sync
+
+	options   *pebble.Options // of the store
+	tempFiles atomic.Int64    // ever made
 }
 
 // IndexOptions are the settings of OpenIndex.
@@ -74,6 +77,7 @@ func (x *Index) open(fs vfs.FS, o IndexOptions) error {
 		po = *o.Pebble
 	}
 	po.FS, po.ReadOnly = fs, x.readOnly
+	x.options = &po
 	x.upkeep.init()
 	if err := x.openStore(&po); err != nil {
 		x.upkeep.stop()

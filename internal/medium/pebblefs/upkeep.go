@@ -47,6 +47,8 @@ type upkeep struct {
 	retryAt  atomic.Int64                  // of compactions, in Unix nanoseconds
 	warned   atomic.Int64                  // of a background error, likewise
 
+	postponed atomic.Bool // compactions are (ingest.go)
+
 	reclaim reclaimer
 }
 
@@ -141,7 +143,7 @@ func (x *Index) maintain() (again bool) {
 		}
 	}
 	paused := time.Now().UnixNano() < u.retryAt.Load()
-	if !paused && x.Prepared() {
+	if !x.postponing() && !paused && x.Prepared() {
 		x.scheduler.resume()
 	}
 	u.written.Store(0)

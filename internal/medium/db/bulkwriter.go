@@ -1,0 +1,170 @@
+package db
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/pebblefs"
+)
+
+// tableWriters is how many tables are under way, so that one is built while others are synced.
+const tableWriters = 3
+
+// bulkWriter turns the runs of a bulk load into tables of the index, in goroutines of its own.
+type bulkWriter struct {
+	db   *DB
+	ctx  context.Context // ends with the first error
+	fail context.CancelCauseFunc
+
+	runs    chan *run
+	written chan *run // those whose memory is free again
+	slots   chan struct{}
+	sorter  sync.WaitGroup
+	tables  sync.WaitGroup
+	endRuns func()
+
+	names nameLog // of the sorter, until that has ended
+}
+
+func newBulkWriter(ctx context.Context, db *DB) *bulkWriter {
+	w := &bulkWriter{db: db, runs: make(chan *run), slots: make(chan struct{}, tableWriters), names: nameLog{index: db.index}}
+	w.written = make(chan *run, maxBulkMemory/pageBytes) // each has a page, so no send waits
+	w.ctx, w.fail = context.WithCancelCause(ctx)
+	w.endRuns = sync.OnceFunc(func() { close(w.runs) })
+	w.sorter.Go(func() {
+		for r := range w.runs {
+			w.onIndex(func() error { return w.write(r) })
+		}
+	})
+	return w
+}
+
+// onIndex runs fn while the index stays open, unless the load has failed. Its error fails it.
+func (w *bulkWriter) onIndex(fn func() error) {
+	if w.ctx.Err() != nil {
+		return
+	}
+	if err := w.db.whileOpen(fn); err != nil {
+		w.fail(err)
+	}
+}
+
+// whileOpen runs fn, which uses the index without a turn. Close waits for it.
+func (db *DB) whileOpen(fn func() error) error {
+	tx := db.Enter()
+	err := db.Err()
+	if err == nil {
+		db.readers.Add(1)
+		defer db.readers.Done()
+	}
+	if tx.Leave(); err != nil {
+		return err
+	}
+	return fn()
+}
+
+// write sorts a run, logs the names that other runs must not have, and starts its tables.
+func (w *bulkWriter) write(r *run) error {
+	var users atomic.Int32
+	users.Store(1)
+	release := func() {
+		if users.Add(-1) == 0 {
+			w.written <- r
+		}
+	}
+	defer release()
+	for _, list := range []int{rowList, nameList} { // elements come sorted
+		if entry, found := r.sort(r.lists[list], 1); found {
+			return &DuplicateError{Key: shortName(r.key(entry)[2:]), Position: r.position(entry)}
+		}
+	}
+	if entry, found := r.sort(r.lists[expiryList], 1); found { // its other row is in an earlier run
+		return &DuplicateError{Key: shortName(r.key(entry)[10:]), Position: r.position(entry)}
+	}
+	for _, entries := range r.lists[:nameList] {
+		for len(entries) > 0 {
+			n, size := r.nextTable(entries)
+			if err := w.db.Admit(w.ctx, size); err != nil {
+				return err
+			}
+			table := entries[:n]
+			entries = entries[n:]
+			w.slots <- struct{}{}
+			users.Add(1)
+			w.tables.Go(func() {
+				defer func() { <-w.slots }()
+				w.onIndex(func() error { return w.writeTable(r, table, release) })
+			})
+		}
+	}
+	return w.logNames(r)
+}
+
+// nextTable returns how many of the entries make a table, and the size of their records.
+func (r *run) nextTable(entries []uint64) (n int, size int64) {
+	for ; n < len(entries) && size < tableBytes; n++ {
+		key, value := r.record(entries[n])
+		size += int64(len(key) + len(value) + recordHead)
+	}
+	return n, size
+}
+
+// writeTable ingests records. It calls release as soon as it has copied them.
+func (w *bulkWriter) writeTable(r *run, entries []uint64, release func()) error {
+	t, err := w.db.index.NewTable()
+	if err != nil {
+		return err
+	}
+	if err := fillTable(t, r, entries); err != nil {
+		t.Discard()
+		return err
+	}
+	release()
+	return t.Ingest(w.ctx)
+}
+
+func fillTable(t *pebblefs.Table, r *run, entries []uint64) error {
+	for _, entry := range entries {
+		if err := t.Set(r.record(entry)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *bulkWriter) logNames(r *run) error {
+	lists := [][]uint64{r.lists[nameList]}
+	if !w.db.split {
+		lists = append(lists, r.lists[rowList])
+	}
+	if r.split != nil {
+		lists = append(lists, r.lists[elementList][r.splitFrom:])
+		w.names.collections = append(w.names.collections, r.split)
+	}
+	for _, entries := range lists {
+		if err := w.names.add(r, entries); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// finish waits for all tables, and looks for duplicates among the runs with so much memory.
+func (w *bulkWriter) finish(memory int64) error {
+	w.endRuns()
+	w.sorter.Wait()
+	w.onIndex(func() error { return w.names.check(w.ctx, w.db.Err, memory) })
+	w.onIndex(w.names.remove)
+	w.tables.Wait()
+	return context.Cause(w.ctx)
+}
+
+func (w *bulkWriter) close() {
+	w.fail(atoll.ErrClosed)
+	w.endRuns()
+	w.sorter.Wait()
+	w.tables.Wait()
+	_ = w.db.whileOpen(w.names.remove) // only a failed load has the file still, and is undone
+}
