@@ -439,6 +439,7 @@ func (b *Bulk) Finish() error {
 // forgetAll drops all that is known about the index, which has got records past the turns.
 func (tx *Tx) forgetAll() {
 	clear(tx.recs)
+	clear(tx.gaps)
 	tx.size = 0
 	if tx.writes != nil {
 		tx.writes.noteAll()

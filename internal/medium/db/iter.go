@@ -46,7 +46,8 @@ func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 	if tx.hidden(lo) {
 		return it
 	}
-	p, err := tx.base.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
+	from, to := tx.gaps.narrow(lo, hi)
+	p, err := tx.base.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
 	if err != nil {
 		tx.db.fail(fmt.Errorf("walk: %w", err))
 		return it
@@ -57,6 +58,7 @@ func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 	} else {
 		it.on = p.First()
 	}
+	tx.gaps.note(p, lo, hi, back)
 	return it
 }
 

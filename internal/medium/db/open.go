@@ -78,7 +78,7 @@ func open(ctx context.Context, vol *volume.Volume, o Options, openIndex func(peb
 		return nil, err
 	}
 	db.index = index
-	db.tx = Tx{db: db, base: index, recs: make(map[string]*rec), shelf: newShelf(db.memory)}
+	db.tx = Tx{db: db, base: index, recs: make(map[string]*rec), shelf: newShelf(db.memory), gaps: gaps{}}
 	if err := db.load(o); err != nil {
 		db.giveTable()
 		return nil, errors.Join(err, index.Close(ctx))

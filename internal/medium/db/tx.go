@@ -39,6 +39,8 @@ type Tx struct {
 	tentative bool    // the unit may be taken back
 	withheld  []Event // its events
 
+	gaps gaps // nil but in turns of the database itself
+
 	applied  uint64 // number of the last batch given to Pebble to be synced
 	unsynced bool   // something was applied since without asking for that
 	asked    bool   // more has changed since than the removal of expired keys
@@ -465,6 +467,7 @@ func (tx *Tx) apply(sync bool) *pebble.Batch {
 		r.dirty = false
 		tx.write(b, r)
 	}
+	tx.gaps.fill(b)
 	clear(tx.dirty)
 	tx.dirty, tx.order, tx.admitted = tx.dirty[:0], nil, 0
 	tx.counters.time = tx.now

@@ -149,6 +149,9 @@ func (tx *Tx) ZRanks(key []byte, start, stop int64, back bool, fn func(member []
 	if start > stop {
 		return nil
 	}
+	if n-start <= min(start, zfewRanks) {
+		return tx.zfromOtherEnd(key, start, stop, n, back, fn)
+	}
 	if start > rankFar && tx.txn == nil {
 		return tx.zfrom(key, start, stop, n, back, fn)
 	}

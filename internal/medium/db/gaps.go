@@ -1,0 +1,121 @@
+package db
+
+import (
+	"bytes"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// Queues delete at one end of a collection and then look at that end again. Pebble keeps a
+// tombstone for each deleted record until it compacts them, and each walk would step over all of
+// them. So a walk that has done so leaves a note, and the next ones begin behind it.
+
+// gap is a range [from, to) of storage keys in which the index has no record. Changes that are not
+// applied yet do not count, so taking them back needs no care.
+type gap struct{ from, to []byte }
+
+// gaps has those of each group of records (groupOf): one that a walk forwards has found, and one
+// that a walk backwards has.
+type gaps map[string]*[2]gap
+
+const (
+	minGapSteps = 8 // fewer tombstones are not worth a note
+	maxGaps     = 2048
+	maxGapKey   = 256
+)
+
+// groupOf returns the beginning that a storage key shares with those that are walked with it; nil
+// if no gaps are kept for such.
+func groupOf(key []byte) []byte {
+	switch {
+	case len(key) >= collectionPrefix && (key[0] == prefixElement || key[0] == prefixScore):
+		return key[:collectionPrefix]
+	case len(key) > 0 && (key[0] == prefixExpiry || key[0] == prefixGarbage):
+		return key[:1]
+	}
+	return nil
+}
+
+// touches reports whether a key is in the gap or at its end.
+func (g gap) touches(key []byte) bool {
+	return g.from != nil && bytes.Compare(g.from, key) <= 0 && bytes.Compare(key, g.to) <= 0
+}
+
+// narrow returns [lo, hi) without the gaps at its ends.
+func (all gaps) narrow(lo, hi []byte) (_, _ []byte) {
+	if two := all[string(groupOf(lo))]; two != nil {
+		for _, g := range two {
+			if g.touches(lo) {
+				lo = g.to
+			}
+			if g.touches(hi) {
+				hi = g.from
+			}
+		}
+	}
+	if bytes.Compare(lo, hi) > 0 {
+		lo = hi
+	}
+	return lo, hi
+}
+
+// note keeps what an iterator has passed on its way to the first record of [lo, hi), or to the
+// last with back.
+func (all gaps) note(p *pebble.Iterator, lo, hi []byte, back bool) {
+	group := groupOf(lo)
+	if all == nil || group == nil {
+		return
+	}
+	if s := p.Stats(); s.ForwardStepCount[pebble.InternalIterCall]+s.ReverseStepCount[pebble.InternalIterCall] < minGapSteps || p.Error() != nil {
+		return
+	}
+	if p.Valid() && back {
+		lo = append(bytes.Clone(p.Key()), 0)
+	} else if p.Valid() {
+		hi = p.Key()
+	}
+	if max(len(lo), len(hi)) > maxGapKey || bytes.Compare(hi, after(group)) > 0 {
+		return
+	}
+	two := all[string(group)]
+	if two == nil {
+		if len(all) == maxGaps {
+			clear(all)
+		}
+		two = new([2]gap)
+		all[string(group)] = two
+	}
+	side := 0
+	if back {
+		side = 1
+	}
+	two[side] = gap{bytes.Clone(lo), bytes.Clone(hi)}
+}
+
+// fill shrinks the gaps that a batch puts records into. Each keeps the end where its walks begin.
+func (all gaps) fill(b *pebble.Batch) {
+	for r := b.Reader(); len(all) > 0; {
+		kind, key, _, ok, _ := r.Next() // a batch that was just built is not damaged
+		if !ok {
+			return
+		}
+		if kind != pebble.InternalKeyKindSet {
+			continue
+		}
+		two := all[string(groupOf(key))]
+		if two == nil {
+			continue
+		}
+		for side := range two {
+			switch g := &two[side]; {
+			case !g.touches(key) || bytes.Equal(key, g.to):
+			case len(key) >= maxGapKey:
+				*g = gap{}
+			case side == 0:
+				g.to = bytes.Clone(key)
+			default:
+				g.from = append(bytes.Clone(key), 0)
+			}
+		}
+	}
+}

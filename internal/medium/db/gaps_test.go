@@ -1,0 +1,106 @@
+package db
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+func openForGaps(t *testing.T) *Tx {
+	d, err := OpenMemory(Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	tx := d.Enter()
+	t.Cleanup(func() { tx.Leave(); d.Abort() })
+	return tx
+}
+
+// Members come anywhere and leave at both ends, in units of which some are taken back. Every range
+// of ranks and of scores is that of a model.
+func TestWalksBesideGaps(t *testing.T) {
+	seed := rand.Uint64()
+	t.Log("seed", seed)
+	rng, tx, key := rand.New(rand.NewPCG(seed, 0)), openForGaps(t), []byte("z")
+	member := func(s Score) []byte { return fmt.Append(nil, s) }
+	model := map[Score]bool{}
+	compare := func() {
+		var got []Score
+		collect := func(_ []byte, s Score) bool { got = append(got, s); return true }
+		want, back := slices.Sorted(maps.Keys(model)), rng.IntN(2) == 0
+		if back {
+			slices.Reverse(want)
+		}
+		if rng.IntN(2) == 0 {
+			low, high := Score(max(rng.IntN(200)-100, 0)), Score(rng.IntN(200))
+			_ = tx.ZScores(key, low, high, back, collect)
+			want = slices.DeleteFunc(want, func(s Score) bool { return s < low || s > high })
+		} else {
+			start := rng.IntN(len(want) + 1)
+			stop := start + rng.IntN(30)
+			_ = tx.ZRanks(key, int64(start), int64(stop), back, collect)
+			want = want[start:min(stop+1, len(want))]
+		}
+		if !slices.Equal(got, want) {
+			t.Fatalf("backwards %v: %v, want %v", back, got, want)
+		}
+	}
+	change := func() {
+		all := slices.Sorted(maps.Keys(model))
+		if s := Score(rng.IntN(100)); len(all) < 2 || rng.IntN(9) < 5 {
+			_, _ = tx.ZPut(key, member(s), s, 0)
+			model[s] = true
+			return
+		}
+		s := all[rng.IntN(2)*(len(all)-1)]
+		_, _ = tx.ZRem(key, member(s))
+		delete(model, s)
+	}
+	for range 1000 {
+		before := maps.Clone(model)
+		err := tx.Whole(func() error {
+			for range 3 {
+				change()
+				compare()
+			}
+			return []error{nil, nil, errors.ErrUnsupported}[rng.IntN(3)]
+		})
+		if err != nil {
+			model = before
+		}
+		tx.Unit()
+		compare()
+	}
+	if len(tx.gaps) == 0 {
+		t.Error("no gap was noted")
+	}
+}
+
+// Looking at the end of a queue does not get slower with each member that has left there.
+func TestQueueSkipsItsTombstones(t *testing.T) {
+	const n = 200
+	for _, back := range []bool{false, true} {
+		tx, key := openForGaps(t), []byte("z")
+		for i := range n {
+			_, _ = tx.ZPut(key, fmt.Append(nil, i), Score(i), 0)
+		}
+		prefix := collection(nil, prefixScore, tx.find(0, key).row.id)
+		for i := range n {
+			tx.Unit()
+			it := tx.walk(prefix, after(prefix), back)
+			stats := it.p.Stats()
+			it.next()
+			first := slices.Clone(it.key[collectionPrefix+8:])
+			it.close()
+			if steps := stats.ForwardStepCount[pebble.InternalIterCall] + stats.ReverseStepCount[pebble.InternalIterCall]; steps > 2*minGapSteps {
+				t.Fatalf("backwards %v: %d steps after %d members", back, steps, i)
+			}
+			_, _ = tx.ZRem(key, first)
+		}
+	}
+}

@@ -1,0 +1,29 @@
+package db
+
+import "slices"
+
+// zfromOtherEnd is ZRanks for ranks that are near the end where they do not begin, such as the
+// oldest of a queue that keeps its newest n.
+func (tx *Tx) zfromOtherEnd(key []byte, start, stop, n int64, back bool, fn func(member []byte, s Score) bool) error {
+	type scored struct {
+		member []byte
+		score  Score
+	}
+	var found []scored
+	rank := n
+	err := tx.ZScores(key, MinScore, MaxScore, !back, func(m []byte, s Score) bool {
+		if rank--; rank <= stop {
+			found = append(found, scored{m, s})
+		}
+		return rank > start
+	})
+	for _, f := range slices.Backward(found) {
+		if !fn(f.member, f.score) {
+			break
+		}
+	}
+	return err
+}
+
+// zfewRanks is up to how many members zfromOtherEnd is given to hold in memory.
+const zfewRanks = 16
