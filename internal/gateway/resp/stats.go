@@ -134,16 +134,27 @@ func (c *conn) execute(cmd *command, tx *db.Tx, a [][]byte) {
 	if len(c.l.monitors) > 0 && cmd.name != "exec" {
 		c.show(cmd, a)
 	}
-	if cmd.flags&looksUp != 0 {
+	readsOne := cmd.readsOneKey()
+	if cmd.flags&looksUp != 0 && !readsOne {
 		c.countLookups(cmd, tx, a)
 	}
 	if c.tracker != nil && cmd.flags&read != 0 {
 		c.tracker.remember(c, cmd, tx, a)
 	}
+	if readsOne { // its own lookup tells whether it hits
+		tx.WatchLookup()
+	}
 	if stats.calls > timedFirst && stats.calls%timedEvery != 0 {
 		cmd.run(c, tx, a)
-		return
+	} else {
+		c.runTimed(cmd, tx, a, stats)
 	}
+	if readsOne {
+		c.countLookup(tx.Found(a[1]))
+	}
+}
+
+func (c *conn) runTimed(cmd *command, tx *db.Tx, a [][]byte, stats *commandStats) {
 	weight := time.Duration(1)
 	if stats.calls > timedFirst {
 		weight = timedEvery
@@ -181,6 +192,11 @@ func lookupFlags(row commandRow) flags {
 		return looksUp
 	}
 	return 0
+}
+
+// readsOneKey reports whether a command counts one key, changes nothing, and ends within its turn.
+func (cmd *command) readsOneKey() bool {
+	return cmd.flags&(looksUp|read) == looksUp|read && cmd.first == 1 && cmd.last == 1 && cmd.name != "dump"
 }
 
 func (c *conn) countLookups(cmd *command, tx *db.Tx, a [][]byte) {

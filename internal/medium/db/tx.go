@@ -39,7 +39,8 @@ type Tx struct {
 	tentative bool    // the unit may be taken back
 	withheld  []Event // its events
 
-	gaps gaps // nil but in turns of the database itself
+	firstRow firstRow
+	gaps     gaps // nil but in turns of the database itself
 
 	applied  uint64 // number of the last batch given to Pebble to be synced
 	unsynced bool   // something was applied since without asking for that
@@ -270,9 +271,9 @@ func (tx *Tx) findRow(space byte, name []byte, whole bool) *rec {
 		}
 	}
 	if r.row.expire != 0 && tx.Passed(r.row.expire) && r.row.kind != None {
-		return tx.expired(r)
+		r = tx.expired(r)
 	}
-	return r
+	return tx.looked(r)
 }
 
 // expired returns what an expired key is: nothing. Where that can be written it
