@@ -43,6 +43,7 @@ var scenarios = []scenario{
 	{"coding", (*versionsBench).coding},
 	{"pauses", (*versionsBench).pauses},
 	{"redis", (*versionsBench).redis},
+	{"bullmq", (*versionsBench).bullmq},
 	{"mimei", (*versionsBench).mimei},
 	{"keys", (*versionsBench).keys},
 	{"tree", (*versionsBench).tree},
