@@ -149,7 +149,7 @@ func (c *conn) call(cmd *command, a [][]byte) {
 		c.forward(cmd, a)
 		return
 	}
-	if !c.use(cmd.flags, func() { c.resume(cmd, a) }, a) {
+	if !c.hasOpen(cmd.flags) && !c.use(cmd.flags, func() { c.resume(cmd, a) }, a) {
 		return
 	}
 	c.db.used = c.l.now
@@ -188,6 +188,12 @@ func (c *conn) call(cmd *command, a [][]byte) {
 	if c.l.at != nil && c.l.blocked[c.l.at] != nil {
 		c.l.serve(c.l.at)
 	}
+}
+
+// hasOpen reports whether use has nothing to do. Asking saves the allocation of its function.
+func (c *conn) hasOpen(need flags) bool {
+	o := c.db
+	return o != nil && o.DB != c.l.s.empty && o.DB.Err() == nil && (need&write == 0 || o.writable())
 }
 
 // resume is call for a command that had to wait. It takes no element for a client that has left.

@@ -194,9 +194,9 @@ func lookupFlags(row commandRow) flags {
 	return 0
 }
 
-// readsOneKey reports whether a command counts one key, changes nothing, and ends within its turn.
+// readsOneKey reports whether a command counts one key and changes nothing. Such end within their turn.
 func (cmd *command) readsOneKey() bool {
-	return cmd.flags&(looksUp|read) == looksUp|read && cmd.first == 1 && cmd.last == 1 && cmd.name != "dump"
+	return cmd.flags&(looksUp|read) == looksUp|read && cmd.first == 1 && cmd.last == 1
 }
 
 func (c *conn) countLookups(cmd *command, tx *db.Tx, a [][]byte) {
