@@ -86,10 +86,7 @@ func measureImport(b *testing.B, pack bool, write func(io.Writer) error) {
 		redis.Must("SAVE")
 		redis.Stop()
 	}
-	begun := time.Now()
-	redis := rdbtest.Start(b, rdbtest.Redis(b), nil, "--dir", dir)
-	loading := time.Since(begun)
-	redis.Stop()
+	loading := redisLoadingTime(b, dir)
 
 	b.Cleanup(func() { b.ReportMetric(writeReplicas(b, path).Seconds(), "disk-s") }) // once the server has ended
 	socket, pid := startForBenchmark(b)
@@ -106,6 +103,23 @@ func measureImport(b *testing.B, pack bool, write func(io.Writer) error) {
 	if _, err := fmt.Sscan(peak, &kib); err == nil {
 		b.ReportMetric(kib/1024, "peak-MiB")
 	}
+}
+
+// redisLoadingTime returns how long Redis says that it takes to load the snapshot in a directory,
+// with no more checks than its default.
+func redisLoadingTime(b *testing.B, dir string) time.Duration {
+	redis := rdbtest.Start(b, rdbtest.Redis(b), nil, "--dir", dir, "--sanitize-dump-payload", "no")
+	redis.Stop()
+	log, err := os.ReadFile(filepath.Join(redis.Dir, "log"))
+	var seconds float64
+	if err == nil {
+		_, rest, _ := strings.Cut(string(log), "DB loaded from disk:")
+		_, err = fmt.Sscan(rest, &seconds)
+	}
+	if err != nil {
+		b.Fatalf("%v: %s", err, log)
+	}
+	return time.Duration(seconds * float64(time.Second))
 }
 
 // writeReplicas returns how long the bare disk takes for three durable copies of a file.

@@ -221,10 +221,12 @@ func (im *importer) snapshot(ctx context.Context, r *rdb.Reader) error {
 				return err
 			}
 		}
-		if done, err := fast.add(it, r.Offset()); done || err != nil {
+		switch done, err := fast.add(it, r.Offset()); {
+		case err != nil, done && !large:
 			return err
-		}
-		if large {
+		case done:
+			return bulk.Trim() // before the claim ends
+		case large:
 			return l.addLarge(it, r.Offset())
 		}
 		return l.add(it, r.Offset())

@@ -353,7 +353,11 @@ func (b *Bulk) used() int64 { return b.rows.bytes() + b.elements.bytes + b.inWri
 
 // addPage waits for the memory of a page. One that is larger than the limit is given all of it.
 func (b *Bulk) addPage(r *run, size int) error {
-	if err := b.freeMemory(int64(size)); err != nil {
+	cost := int64(size)
+	if size > pageBytes {
+		cost *= largeCopies
+	}
+	if err := b.freeMemory(cost); err != nil {
 		return err
 	}
 	var page []byte
@@ -362,7 +366,8 @@ func (b *Bulk) addPage(r *run, size int) error {
 	} else {
 		page = make([]byte, 0, size)
 	}
-	r.pages, r.bytes = append(r.pages, page), r.bytes+int64(size)
+	r.pages, r.bytes = append(r.pages, page), r.bytes+cost
+	r.hasLarge = r.hasLarge || size > pageBytes
 	for len(b.spare) > 0 && b.used()+int64(len(b.spare))*pageBytes > b.limit() {
 		b.spare[len(b.spare)-1], b.spare = nil, b.spare[:len(b.spare)-1]
 	}
@@ -385,14 +390,27 @@ func (b *Bulk) freeMemory(n int64) (err error) {
 		case b.inWriter == 0 || held+b.inWriter+n <= limit:
 			return nil
 		default:
-			select {
-			case written := <-b.writer.written:
-				b.recycle(written)
-			case <-b.writer.ctx.Done():
-				err = context.Cause(b.writer.ctx)
-			}
+			err = b.awaitWriter()
 		}
 	}
+	return err
+}
+
+// awaitWriter waits for the memory of a run.
+func (b *Bulk) awaitWriter() error {
+	select {
+	case written := <-b.writer.written:
+		b.recycle(written)
+		return nil
+	case <-b.writer.ctx.Done():
+		return context.Cause(b.writer.ctx)
+	}
+}
+
+// Trim returns when the load is within its memory again, after an element that was too large for it.
+func (b *Bulk) Trim() error {
+	err := b.freeMemory(0)
+	b.memory.Set(b.used() + int64(len(b.spare))*pageBytes)
 	return err
 }
 

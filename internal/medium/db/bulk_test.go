@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
@@ -282,6 +283,30 @@ func TestBulkRefusesDuplicates(t *testing.T) {
 				t.Errorf("%v: %.300s", err, fmt.Sprintf("%+v", e))
 			}
 		})
+	}
+}
+
+// An element above the memory of a load is counted with its copies, and gone after Trim.
+func TestBulkCountsLargeElements(t *testing.T) {
+	pool := budget.New(16 << 20)
+	memory, share := db.MemoryFrom(pool), pool.Share(budget.Imports)
+	defer memory.Close()
+	bulk, err := openOn(t, vfs.NewMem(), db.Options{Memory: memory}).BeginBulk(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	bulk.BeginKey(b("h"), db.Hash, 0, 0)
+	if err := bulk.AddField(b("f"), make([]byte, 5<<20), 0); err != nil || share.Used() < 15<<20 {
+		t.Errorf("%d bytes are counted: %v", share.Used(), err)
+	}
+	if err := bulk.Trim(); err != nil || share.Used() > 4<<20 {
+		t.Errorf("%d bytes are left: %v", share.Used(), err)
+	}
+	if err := cmp.Or(bulk.EndKey(), bulk.Finish()); err != nil {
+		t.Error(err)
+	}
+	if bulk.Close(); share.Used() != 0 {
+		t.Errorf("%d bytes are left at the end", share.Used())
 	}
 }
 

@@ -23,6 +23,7 @@ import (
 //	name = bytes shared with the name before:2 other bytes:2 position:8 those bytes
 type nameLog struct {
 	index       *pebblefs.Index
+	admit       func(bytes int64) error
 	file        *pebblefs.TempFile // nil before the first name
 	ends        []int64            // of the segments
 	size        int64              // of the file
@@ -89,6 +90,9 @@ func (l *nameLog) put(last []byte, name loggedName) error {
 }
 
 func (l *nameLog) flush() (err error) {
+	if err := l.admit(int64(len(l.pending))); err != nil {
+		return err
+	}
 	if l.file == nil {
 		if l.file, err = l.index.NewTempFile(); err != nil {
 			return err

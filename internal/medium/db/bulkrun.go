@@ -14,6 +14,8 @@ import (
 type run struct {
 	pages [][]byte
 	bytes int64 // of the pages, and of the records' entries
+	// hasLarge says that a record has a larger page to itself. That counts largeCopies times.
+	hasLarge bool
 	// lists has the entries of the records of each kind.
 	lists [recordLists][]uint64
 
@@ -42,6 +44,9 @@ const (
 	pageBits   = 18
 	pageBytes  = 1 << pageBits
 	recordHead = 16
+	// largeCopies is how often a record is in memory while its table is written: in its page, in a
+	// block, and compressed.
+	largeCopies = 3
 	// entryBytes is what an entry takes, with the spare capacity of its list.
 	entryBytes = 10
 )

@@ -29,9 +29,10 @@ type bulkWriter struct {
 }
 
 func newBulkWriter(ctx context.Context, db *DB) *bulkWriter {
-	w := &bulkWriter{db: db, runs: make(chan *run), slots: make(chan struct{}, tableWriters), names: nameLog{index: db.index}}
+	w := &bulkWriter{db: db, runs: make(chan *run), slots: make(chan struct{}, tableWriters)}
 	w.written = make(chan *run, maxBulkMemory/pageBytes) // each has a page, so no send waits
 	w.ctx, w.fail = context.WithCancelCause(ctx)
+	w.names = nameLog{index: db.index, admit: func(n int64) error { return db.Admit(w.ctx, n) }}
 	w.endRuns = sync.OnceFunc(func() { close(w.runs) })
 	w.sorter.Go(func() {
 		for r := range w.runs {
@@ -86,20 +87,30 @@ func (w *bulkWriter) write(r *run) error {
 	for _, entries := range r.lists[:nameList] {
 		for len(entries) > 0 {
 			n, size := r.nextTable(entries)
-			if err := w.db.Admit(w.ctx, size); err != nil {
+			users.Add(1)
+			if err := w.startTable(r, entries[:n], size, release); err != nil {
 				return err
 			}
-			table := entries[:n]
 			entries = entries[n:]
-			w.slots <- struct{}{}
-			users.Add(1)
-			w.tables.Go(func() {
-				defer func() { <-w.slots }()
-				w.onIndex(func() error { return w.writeTable(r, table, release) })
-			})
 		}
 	}
 	return w.logNames(r)
+}
+
+// startTable waits for a writer and for space, and lets that write a table.
+func (w *bulkWriter) startTable(r *run, entries []uint64, size int64, release func()) error {
+	w.slots <- struct{}{}
+	if err := w.db.Admit(w.ctx, size); err != nil {
+		<-w.slots
+		return err
+	}
+	unclaim := w.db.index.ClaimSpace(size)
+	w.tables.Go(func() {
+		defer func() { <-w.slots }()
+		defer unclaim()
+		w.onIndex(func() error { return w.writeTable(r, entries, release) })
+	})
+	return nil
 }
 
 // nextTable returns how many of the entries make a table, and the size of their records.
@@ -111,7 +122,7 @@ func (r *run) nextTable(entries []uint64) (n int, size int64) {
 	return n, size
 }
 
-// writeTable ingests records. It calls release as soon as it has copied them.
+// writeTable ingests records. It calls release as soon as it needs little memory for them.
 func (w *bulkWriter) writeTable(r *run, entries []uint64, release func()) error {
 	t, err := w.db.index.NewTable()
 	if err != nil {
@@ -121,7 +132,11 @@ func (w *bulkWriter) writeTable(r *run, entries []uint64, release func()) error 
 		t.Discard()
 		return err
 	}
-	release()
+	if r.hasLarge {
+		defer release()
+	} else {
+		release()
+	}
 	return t.Ingest(w.ctx)
 }
 

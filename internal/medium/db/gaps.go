@@ -20,7 +20,7 @@ type gaps map[string]*[2]gap
 
 const (
 	minGapSteps = 8 // fewer tombstones are not worth a note
-	maxGaps     = 2048
+	maxGaps     = 1024
 	maxGapKey   = 256
 )
 
@@ -90,6 +90,13 @@ func (all gaps) note(p *pebble.Iterator, lo, hi []byte, back bool) {
 		side = 1
 	}
 	two[side] = gap{bytes.Clone(lo), bytes.Clone(hi)}
+}
+
+// forget drops the gaps of a collection.
+func (all gaps) forget(id uint64) {
+	var group [collectionPrefix]byte
+	delete(all, string(collection(group[:0], prefixElement, id)))
+	delete(all, string(collection(group[:0], prefixScore, id)))
 }
 
 // fill shrinks the gaps that a batch puts records into. Each keeps the end where its walks begin.

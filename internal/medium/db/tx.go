@@ -358,6 +358,7 @@ func (tx *Tx) drop(r *rec) {
 
 // litter has the sweeper remove the elements of a collection, about count.
 func (tx *Tx) litter(id uint64, kind Kind, count int64) {
+	tx.gaps.forget(id)
 	g := tx.blind(collection(tx.key[:0], prefixGarbage, id))
 	tx.put(g, binary.AppendVarint([]byte{byte(kind)}, count))
 	if tx.txn == nil { // a transaction does not have the turn, and does all again at its commit

@@ -35,6 +35,17 @@ func (x *Index) NewTempFile() (*TempFile, error) {
 // Remove closes and removes the file.
 func (f *TempFile) Remove() error { return cmp.Or(f.Close(), f.files.Remove(f.name)) }
 
+// ClaimSpace keeps n bytes from being admitted to others until release, for a file that is under way.
+func (x *Index) ClaimSpace(n int64) (release func()) {
+	u := &x.upkeep
+	u.logging.Add(n)
+	u.report()
+	return func() {
+		u.logging.Add(-n)
+		u.report()
+	}
+}
+
 // Table is a table that is being written. It ends with Ingest or Discard.
 type Table struct {
 	index  *Index

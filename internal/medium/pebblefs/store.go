@@ -27,6 +27,8 @@ func (x *Index) openStore(o *pebble.Options) (err error) {
 	}
 	o.Logger, o.EventListener = pebbleLog{x.failure}, x.listener()
 	o.Experimental.CompactionScheduler, o.Experimental.SpanPolicyFunc = &x.scheduler, tablesByLetter
+	// Such a flush reads tables, and is retried for ever if it cannot. An ingestion returns the error.
+	o.Experimental.DisableIngestAsFlushable = func() bool { return true }
 	o.BlockPropertyCollectors = []func() pebble.BlockPropertyCollector{newTableID}
 	// Pebble would hold writers, and Close behind them, until a compaction succeeds, which
 	// may be never. Index.throttle does it instead.

@@ -40,7 +40,7 @@ type upkeep struct {
 	claim    *volume.Claim                 // nil on another file system
 	owed     atomic.Int64                  // bytes, as last measured
 	written  atomic.Int64                  // bytes committed since
-	logging  atomic.Int64                  // bytes claimed for the batches in inLog
+	logging  atomic.Int64                  // bytes claimed for the batches in inLog, and by ClaimSpace
 	inLog    sync.Map                      // large *pebble.Batch on their way to the log: bytes claimed
 	stall    atomic.Pointer[chan struct{}] // writers wait until it is closed; nil if they need not
 	failures atomic.Int64                  // of compactions in a row

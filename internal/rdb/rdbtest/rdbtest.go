@@ -92,7 +92,7 @@ func Start(t testing.TB, program string, snapshot []byte, args ...string) *Serve
 	logPath := filepath.Join(s.Dir, "log")
 	args = append([]string{"--bind", "127.0.0.1", "--port", s.Port, "--dir", s.Dir, "--save", "", "--logfile", logPath, "--repl-diskless-sync-delay", "0"}, args...)
 	if _, s.Version = Version(t, program); s.Version >= 700 {
-		args = append(args, "--enable-debug-command", "yes", "--sanitize-dump-payload", "yes")
+		args = append([]string{"--enable-debug-command", "yes", "--sanitize-dump-payload", "yes"}, args...)
 	}
 	cmd := exec.Command(program, args...)
 	if err := cmd.Start(); err != nil {
