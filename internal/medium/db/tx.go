@@ -39,6 +39,9 @@ type Tx struct {
 	tentative bool    // the unit may be taken back
 	withheld  []Event // its events
 
+	firstRow firstRow
+	gaps     gaps // nil but in turns of the database itself
+
 	applied  uint64 // number of the last batch given to Pebble to be synced
 	unsynced bool   // something was applied since without asking for that
 	asked    bool   // more has changed since than the removal of expired keys
@@ -275,9 +278,9 @@ func (tx *Tx) findRow(space byte, name []byte, whole bool) *rec {
 		r = tx.expiredFields(r)
 	}
 	if r.row.expire != 0 && tx.Passed(r.row.expire) && r.row.kind != None {
-		return tx.expired(r)
+		r = tx.expired(r)
 	}
-	return r
+	return tx.looked(r)
 }
 
 // expired returns what an expired key is: nothing. Where that can be written it
@@ -366,6 +369,7 @@ func (tx *Tx) drop(r *rec) {
 
 // litter has the sweeper remove the elements of a collection, about count.
 func (tx *Tx) litter(id uint64, kind Kind, count int64) {
+	tx.gaps.forget(id)
 	g := tx.blind(collection(tx.key[:0], prefixGarbage, id))
 	tx.put(g, binary.AppendVarint([]byte{byte(kind)}, count))
 	if tx.txn == nil { // a transaction does not have the turn, and does all again at its commit
@@ -476,6 +480,7 @@ func (tx *Tx) apply(sync bool) *pebble.Batch {
 		r.dirty = false
 		tx.write(b, r)
 	}
+	tx.gaps.fill(b)
 	clear(tx.dirty)
 	tx.dirty, tx.order, tx.admitted = tx.dirty[:0], nil, 0
 	tx.counters.time = tx.now

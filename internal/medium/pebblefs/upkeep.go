@@ -40,12 +40,14 @@ type upkeep struct {
 	claim    *volume.Claim                 // nil on another file system
 	owed     atomic.Int64                  // bytes, as last measured
 	written  atomic.Int64                  // bytes committed since
-	logging  atomic.Int64                  // bytes claimed for the batches in inLog
+	logging  atomic.Int64                  // bytes claimed for the batches in inLog, and by ClaimSpace
 	inLog    sync.Map                      // large *pebble.Batch on their way to the log: bytes claimed
 	stall    atomic.Pointer[chan struct{}] // writers wait until it is closed; nil if they need not
 	failures atomic.Int64                  // of compactions in a row
 	retryAt  atomic.Int64                  // of compactions, in Unix nanoseconds
 	warned   atomic.Int64                  // of a background error, likewise
+
+	postponed atomic.Bool // compactions are (ingest.go)
 
 	reclaim reclaimer
 }
@@ -141,7 +143,7 @@ func (x *Index) maintain() (again bool) {
 		}
 	}
 	paused := time.Now().UnixNano() < u.retryAt.Load()
-	if !paused && x.Prepared() {
+	if !x.postponing() && !paused && x.Prepared() {
 		x.scheduler.resume()
 	}
 	u.written.Store(0)
