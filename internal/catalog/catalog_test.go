@@ -56,7 +56,7 @@ func TestCatalog(t *testing.T) {
 	cases := map[string]func(*testing.T, pair){
 		"init": catInit, "nodes": catNodes, "copysets": catCopysets, "media": catMedia,
 		"ownership": catOwnership, "election": catElection, "release": catRelease, "pins": catPins,
-		"users": catUsers, "tree": catTree, "tree races": catTreeRaces, "implied": catImplied, "trash": catTrash,
+		"users": catUsers, "tree": catTree, "tree races": catTreeRaces, "implied": catImplied, "trash": catTrash, "swap": catSwap,
 	}
 	for name, run := range cases {
 		t.Run("memory/"+name, func(t *testing.T) {

@@ -155,6 +155,8 @@ type Process struct {
 	Space   ProcessSpace `json:"space,omitzero"`
 	// Problems are what only this process can see, the worst first.
 	Problems []Problem `json:"problems,omitempty"`
+	// FollowsSwaps says that it checks a medium's name after opening it, as SwapNames requires.
+	FollowsSwaps bool `json:"followsSwaps,omitempty"`
 }
 
 // Duty is what a server has to do as an owner, as it last said.

@@ -1,0 +1,76 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// Closed is a medium as its primary has closed it.
+type Closed struct {
+	ID    atoll.MediumID
+	Name  string
+	Epoch atoll.Epoch
+}
+
+// SwapNames exchanges the names of two live media in one transaction, on condition that neither
+// was acquired or renamed since it was closed; else ErrConflict. So a primary never has one of them
+// open under the other's name. After ErrTimeout the outcome is unknown until one of them is acquired.
+func (c *Catalog) SwapNames(ctx context.Context, a, b Closed) error {
+	if err := c.swapNames(ctx, a, b); err != nil {
+		return fmt.Errorf("swap the names %q and %q: %w", a.Name, b.Name, err)
+	}
+	return nil
+}
+
+func (c *Catalog) swapNames(ctx context.Context, a, b Closed) error {
+	if a.ID == b.ID {
+		return fmt.Errorf("they are of one medium: %w", atoll.ErrInvalid)
+	}
+	ctx, done, err := c.begin(ctx)
+	if err != nil {
+		return err
+	}
+	defer done()
+	for try := range maxRaces {
+		w := c.mark()
+		var t Txn
+		if err = c.addRename(ctx, &t, w, a, b.Name); err == nil {
+			err = c.addRename(ctx, &t, w, b, a.Name)
+		}
+		if err != nil && try > 0 { // a later swap may have overwritten the mark of a try without an answer
+			return fmt.Errorf("%w: %w", atoll.ErrTimeout, err)
+		} else if err != nil {
+			return err
+		}
+		if _, ok, err := c.commit(ctx, w, t); ok || err != nil {
+			return err
+		}
+	}
+	return atoll.ErrConflict
+}
+
+// addRename adds to t what gives a closed medium a name that another one gives up in t.
+func (c *Catalog) addRename(ctx context.Context, t *Txn, w string, closed Closed, to string) error {
+	got, err := c.read(ctx, recordKey(closed.ID), headKey(closed.ID))
+	if err != nil {
+		return err
+	}
+	m, err := decodeMedium(got[0])
+	if err != nil {
+		return err
+	}
+	h, err := decodeHead(got[1])
+	if err != nil {
+		return err
+	}
+	if m.State != MediumLive || m.Name != closed.Name || h.Epoch != closed.Epoch {
+		return fmt.Errorf("%q was opened, renamed or removed meanwhile: %w", closed.Name, atoll.ErrConflict)
+	}
+	m.Name = to
+	t.If = append(t.If, Cmp{Key: recordKey(m.ID), Rev: m.Rev}, Cmp{Key: headKey(m.ID), Rev: h.Rev})
+	t.Then = append(t.Then, Op{Key: recordKey(m.ID), Value: encode(w, m)}, Op{Key: nameKey(to), Value: encode(w, m.ID)})
+	t.Read = append(t.Read, nameKey(to))
+	return nil
+}
