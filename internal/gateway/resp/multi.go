@@ -280,7 +280,9 @@ func (l *loop) serveBlocked() {
 		if d.Err() != nil {
 			for _, list := range on.clients { // nothing was done for them, and they may wait elsewhere
 				for _, c := range list {
-					c.giveUp(c.wait, c.wait.again)
+					if w := c.wait; w != nil && w.db == d { // it is listed twice if it names a key twice
+						c.giveUp(w, w.again)
+					}
 				}
 			}
 		} else if on.woken && l.enter(d) {
