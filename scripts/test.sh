@@ -27,6 +27,7 @@ short() {
 long='TestCluster|TestDiffChain|TestDemoFaults|TestDemoCorrupt|TestSwappedAddresses|TestGuestBlockdev|TestHistoryFound'
 long+='|TestThreeControllers|TestLostShardsAreRebuilt|TestDemoAllFull|TestBrokenConnections|TestMountsFollowFileSystem|TestFenceOutlivesRestart'
 long+='|TestGuestPowerCut|TestGuestDetectsLies|TestControllersComeAndGo'
+long+='|TestKillDuringSwap|TestSwapBesideRelease'
 
 # all runs every package. Flags are passed on.
 all() {

@@ -221,6 +221,11 @@ func (c *Control) CreateUser(ctx context.Context, r *atollv1.CreateUserRequest) 
 	return checked(ctx, c, r, c.b.CreateUser)
 }
 
+// MoveVolume is the RPC of that name.
+func (c *Control) MoveVolume(ctx context.Context, r *atollv1.MoveVolumeRequest) (*atollv1.Volume, error) {
+	return checked(ctx, c, r, c.b.MoveVolume)
+}
+
 // ReleaseVersion is the RPC of that name.
 func (c *Control) ReleaseVersion(ctx context.Context, r *atollv1.ReleaseVersionRequest) (*atollv1.Version, error) {
 	return checked(ctx, c, r, c.b.ReleaseVersion)

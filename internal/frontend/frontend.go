@@ -92,6 +92,9 @@ type Media interface {
 	// For imports of Redis's files.
 	ImportDatabase(ctx context.Context, s *mediaset.Stay, load func(*db.DB) error) (*db.DB, error)
 
+	// For SWAPDB.
+	SwapNames(ctx context.Context, a, b *mediaset.Stay) error
+
 	// For MiMei's imports.
 	AnyImportLocked() bool
 	LockForImport(ctx context.Context, s *mediaset.Stay, on bool) error

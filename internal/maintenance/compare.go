@@ -204,6 +204,18 @@ func (c *comparer) record(ctx context.Context, st *catalog.State, inv *inventory
 			return fmt.Errorf("medium %v: %w", id, err)
 		}
 	}
+	// Of two media that have swapped names since the backup, the first has found its name taken.
+	for _, id := range ids {
+		if f := found[id]; f.Record != nil && f.RecordRev > st.Restored.Rev {
+			rec, err := c.w.cat.Medium(ctx, id)
+			if err == nil && rec.Name != f.Record.Name {
+				_, err = c.w.cat.PutFoundMedium(ctx, *f.Record)
+			}
+			if err != nil {
+				return fmt.Errorf("medium %v: %w", id, err)
+			}
+		}
+	}
 	return nil
 }
 

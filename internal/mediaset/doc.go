@@ -9,6 +9,7 @@
 //
 //   - A medium in use is not closed for a rename, a removal or a replacement. One in the
 //     trash is opened only for a check or to reclaim its space.
+//   - Two databases swap names only while both are closed (swap.go).
 //   - An import is the only user of its volume and ends whole or not at all, also by
 //     silence, a crash, or the loss of the lease (imports.go).
 //   - Set's mutex is held for memory work only.

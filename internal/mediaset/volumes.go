@@ -234,9 +234,7 @@ func (v *Set) Acquire(ctx context.Context, rec catalog.Medium) (*Handle, error) 
 		}
 		o := v.mu.open[rec.ID]
 		if o == nil {
-			o = &Handle{ID: rec.ID, Name: rec.Name, ready: make(chan struct{}), Ended: make(chan struct{}), attached: newAttachments()}
-			v.mu.open[rec.ID] = o
-			v.wg.Go(func() { v.load(o, rec) })
+			o = v.startLoading(rec)
 		}
 		o.refs++
 		v.mu.Unlock()
@@ -259,6 +257,14 @@ func (v *Set) Acquire(ctx context.Context, rec catalog.Medium) (*Handle, error) 
 			return nil, fmt.Errorf("open volume %q: %w", rec.Name, atoll.ErrTimeout)
 		}
 	}
+}
+
+// startLoading adds the handle of a medium that has none, and begins to open it. v.mu is held.
+func (v *Set) startLoading(rec catalog.Medium) *Handle {
+	o := &Handle{ID: rec.ID, Name: rec.Name, ready: make(chan struct{}), Ended: make(chan struct{}), attached: newAttachments()}
+	v.mu.open[rec.ID] = o
+	v.wg.Go(func() { v.load(o, rec) })
+	return o
 }
 
 // load opens a volume on behalf of all who wait for it.
@@ -325,6 +331,9 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 			delete(v.mu.open, o.ID)
 		}
 		return
+	}
+	if now := m.Info(); rec.State == catalog.MediumLive && now.Name != o.Name { // it was swapped since rec was read
+		o.Name = now.Name
 	}
 	v.mu.devices[o.Dev] = o
 	v.wg.Go(func() { v.watch(o) })
@@ -437,14 +446,22 @@ func (v *Set) Put(o *Handle) {
 
 // end closes a volume that was removed from the set.
 func (v *Set) end(o *Handle) error {
-	defer func() {
-		v.mu.Lock()
-		if v.mu.ending[o.ID] == o {
-			delete(v.mu.ending, o.ID)
-		}
-		v.mu.Unlock()
-		close(o.Ended)
-	}()
+	defer v.markEnded(o)
+	return v.closeRemoved(o)
+}
+
+// markEnded lets a medium that was closed be opened again.
+func (v *Set) markEnded(o *Handle) {
+	v.mu.Lock()
+	if v.mu.ending[o.ID] == o {
+		delete(v.mu.ending, o.ID)
+	}
+	v.mu.Unlock()
+	close(o.Ended)
+}
+
+// closeRemoved is end without markEnded.
+func (v *Set) closeRemoved(o *Handle) error {
 	<-o.ready
 	if o.err != nil {
 		return nil

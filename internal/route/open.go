@@ -86,6 +86,15 @@ type Local struct {
 // Nothing is opened, and no other server is asked, for a client that is refused. Permissions
 // that are withdrawn later do not close what was opened.
 func (rt *Router) Open(ctx context.Context, r Request) (*Local, *Remote, error) {
+	for { // the lookup fails when ctx ends
+		if local, remote, err := rt.findAndOpen(ctx, r); !errors.Is(err, mediaset.ErrRenamed) {
+			return local, remote, err
+		}
+	}
+}
+
+// findAndOpen is one try of Open.
+func (rt *Router) findAndOpen(ctx context.Context, r Request) (*Local, *Remote, error) {
 	rec, err := rt.Find(ctx, r)
 	if err != nil {
 		return nil, nil, err
@@ -167,6 +176,9 @@ func (rt *Router) openHere(ctx context.Context, rec catalog.Medium, r Request) (
 		return rt.openVolume(ctx, rec, version, importID)
 	}
 	stay, err := rt.volumes.VisitRecord(ctx, rec, version)
+	if err == nil && r.ID == 0 {
+		err = rt.volumes.LeaveIfRenamed(ctx, stay)
+	}
 	if err == nil && !r.IgnoreImportLock {
 		err = stay.LeaveIfLocked()
 	}

@@ -69,7 +69,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	if err != nil {
 		return err
 	}
-	o := resp.Options{Open: s.openForRedis, Replace: s.replace, Peers: s.peers, Trusted: catalog.Root, Version: env.Version,
+	o := resp.Options{Open: s.openForRedis, Replace: s.replace, Swap: s.swap, Peers: s.peers, Trusted: catalog.Root, Version: env.Version,
 		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log}
 	if l != nil && l.Policy.Login {
 		o.Login = s.redisLogin

@@ -417,6 +417,13 @@ func (s *Server) startOpening(user, name string, create bool) *opening {
 // await opens a database, or waits for whoever does that already, and then runs again
 // or fail in the loop.
 func (c *conn) await(name string, create bool, again func(), fail func(error)) {
+	late := !create && c.l.s.opening[c.l.s.key(c.user, name)] != nil
+	c.awaitOpening(name, create, late, again, fail)
+}
+
+// awaitOpening is await. A client that is late for a lookup does not take its word that the
+// database is missing, which may have been created or swapped since. It waits for the next.
+func (c *conn) awaitOpening(name string, create, late bool, again func(), fail func(error)) {
 	s, user := c.l.s, c.user
 	o := s.startOpening(user, name, create)
 	c.takesPushes = true
@@ -427,8 +434,13 @@ func (c *conn) await(name string, create bool, again func(), fail func(error)) {
 				fail(o.err)
 				return
 			}
+			if late && o.db == s.empty {
+				c.awaitOpening(name, create, false, again, fail)
+				return
+			}
 			if d := s.known(user, name); d != nil {
-				d.fresh = true // for each who waited
+				d.fresh = o.db == s.empty // for each who waited
+				defer func() { d.fresh = false }()
 			}
 			again()
 		}
@@ -482,4 +494,4 @@ func number(s string) int {
 // unsupported lists what Redis has and we have not, to say so.
 const unsupported = " pfdebug pfselftest " +
 	"cluster asking readonly readwrite restore-asking psync failover " +
-	"module swapdb bgrewriteaof "
+	"module bgrewriteaof "

@@ -73,6 +73,9 @@ func start(t testing.TB, o resp.Options, peers ...net.Listener) (addr string, s 
 	if o.Open == nil {
 		o.Open = s.open
 	}
+	if o.Swap == nil {
+		o.Swap = s.swapper(o)
+	}
 	srv, err := resp.New(o)
 	s.server = srv
 	if err != nil {

@@ -44,6 +44,10 @@ type Options struct {
 	// nobody else on it. It returns the database, which does not move before Leave; with a nil load,
 	// that is all it does. Without Replace, REPLICAOF is refused.
 	Replace func(ctx context.Context, user, name string, load func(*db.DB) error) (Database, error)
+	// Swap exchanges two numbered databases of a user and closes them, or returns an *Elsewhere for the
+	// primary of the first. After an error other than ErrUnknownOutcome they are as they were. Without
+	// Swap, SWAPDB is refused.
+	Swap func(ctx context.Context, user, first, second string) error
 	// Login checks a password, and returns whose it is. Nil lets everyone in.
 	Login func(ctx context.Context, user, password string) (User, error)
 	// Trusted is the administrator that clients are when Login is nil; "default" if empty.

@@ -9,7 +9,7 @@ func commandTable() (table map[string]*command, byID []*command) {
 		byID = append(byID, &command{commandRow: row, id: len(byID)})
 		return byID[len(byID)-1]
 	}
-	for _, list := range [][]commandRow{stringCommands(), bitCommands(), keyCommands(), listCommands(), hashCommands(), setCommands(), zsetCommands(), geoCommands(), hllCommands(), streamCommands(), scriptCommands(), serverCommands(), pubsubCommands(), transferCommands()} {
+	for _, list := range [][]commandRow{stringCommands(), bitCommands(), keyCommands(), listCommands(), hashCommands(), setCommands(), zsetCommands(), geoCommands(), hllCommands(), streamCommands(), scriptCommands(), serverCommands(), pubsubCommands(), transferCommands(), swapCommands()} {
 		for _, row := range list {
 			row.flags |= spaceFlags(row.name) | lookupFlags(row)
 			table[row.name] = add(row)

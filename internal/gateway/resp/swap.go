@@ -1,0 +1,139 @@
+package resp
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strconv"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium/db"
+)
+
+// SWAPDB runs at the primary of the database with the lower number. Options.Swap closes both
+// databases, so their clients open them again by name, as after a move or a restore.
+
+// ErrUnknownOutcome is in the error of an Options.Swap that may have been done.
+var ErrUnknownOutcome = errors.New("it is not known whether this was done")
+
+// errPrimaryLost says that the primary got a SWAPDB and has not answered.
+var errPrimaryLost = errors.New("no answer from the primary")
+
+// forwardedSwapLimit bounds the wait for a primary's answer. That may take syncLimit for each of
+// getting both databases, closing them and opening them, and some more for the catalog.
+const forwardedSwapLimit = 4 * syncLimit
+
+func swapCommands() []commandRow {
+	return []commandRow{{"swapdb", 3, notMulti, 0, 0, 0, (*conn).swapdb}}
+}
+
+func (c *conn) swapdb(_ *db.Tx, a [][]byte) {
+	var n [2]int64
+	for i, which := range []string{"first", "second"} {
+		var ok bool
+		if n[i], ok = db.ParseInt(a[1+i]); !ok || n[i] < math.MinInt32 || n[i] > math.MaxInt32 {
+			c.fail("ERR invalid " + which + " DB index")
+			return
+		}
+	}
+	low, high := min(n[0], n[1]), max(n[0], n[1])
+	switch {
+	case low < 0 || high >= databases:
+		c.fail("ERR DB index is out of range")
+	case low == high:
+		c.ok()
+	default:
+		s, user, relayed := c.l.s, c.user, c.relayed
+		c.leaveFor(func() func() {
+			reply, err := s.swap(user, strconv.FormatInt(low, 10), strconv.FormatInt(high, 10), relayed)
+			return func() { c.answerSwap(reply, err) }
+		})
+	}
+}
+
+// answerSwap never invites a retry of a swap that may have been done, since that would undo it.
+func (c *conn) answerSwap(reply string, err error) {
+	from := len(c.out)
+	switch {
+	case err == nil && reply[0] == '-':
+		c.fail(reply[1:])
+	case err == nil:
+		c.ok()
+	case errors.Is(err, errPrimaryLost):
+		c.l.s.log.Debug("client disconnected: the outcome of its command is unknown", "peer", c.peer, "err", err)
+		c.leave()
+	case errors.Is(err, ErrUnknownOutcome):
+		c.fail("ERR " + oneLine(err.Error()))
+		c.leave()
+	case c.relayed && (errors.As(err, new(*Elsewhere)) || c.l.s.life.Err() != nil):
+		c.fail(movedOn)
+		c.leave()
+	case errors.Is(err, atoll.ErrDenied), errors.Is(err, atoll.ErrNoSpace):
+		c.err(err)
+	case mayPass(err):
+		c.fail("TRYAGAIN the databases were not swapped: " + oneLine(err.Error()))
+	default:
+		c.fail("ERR the databases were not swapped: " + oneLine(err.Error()))
+	}
+	if c.silent { // leaveFor leaves that to a session at another server, if there is one
+		c.out = c.out[:from]
+	}
+}
+
+// mayPass reports whether a retry may get past an error.
+func mayPass(err error) bool {
+	for _, kind := range []error{atoll.ErrBusy, atoll.ErrConflict, atoll.ErrFenced, atoll.ErrClosed, atoll.ErrUnavailable,
+		atoll.ErrUnreachable, atoll.ErrTimeout, context.DeadlineExceeded, context.Canceled} {
+		if errors.Is(err, kind) {
+			return true
+		}
+	}
+	return false
+}
+
+// swap swaps two databases by their numbers, here or, unless the request was forwarded already, at
+// the primary. The reply is one line without its end.
+func (s *Server) swap(user, low, high string, relayed bool) (reply string, err error) {
+	if s.o.Swap == nil {
+		return "", atoll.ErrUnsupported
+	}
+	ctx, cancel := context.WithTimeout(s.life, syncLimit)
+	defer cancel()
+	for pause := farPause; ; pause = min(2*pause, farPauseMax) {
+		err = s.o.Swap(ctx, user, "db"+low, "db"+high)
+		var there *Elsewhere
+		if relayed || !errors.As(err, &there) {
+			return "+OK", err
+		}
+		var f *far
+		if f, err = there.begin(ctx, guest{User: user, DB: "db" + low, Proto: 2}); err == nil {
+			if reply, err = f.swap(s.running, low, high); !errors.Is(err, atoll.ErrFenced) {
+				return reply, err
+			}
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return "", fmt.Errorf("%v: %w", err, atoll.ErrUnavailable)
+		}
+	}
+}
+
+// swap sends SWAPDB and ends the session. ErrFenced if the other server is not the primary.
+func (f *far) swap(ctx context.Context, low, high string) (reply string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, forwardedSwapLimit)
+	defer cancel()
+	defer f.nc.Close()
+	defer context.AfterFunc(ctx, func() { _ = f.nc.Close() })()
+	f.add(words("SWAPDB", low, high))
+	out, done, _, err := f.ask()
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("%w: %v", errPrimaryLost, err)
+	case done == 0:
+		return "", fmt.Errorf("the primary has changed: %w", atoll.ErrFenced)
+	}
+	return string(out[:len(out)-len("\r\n")]), nil
+}

@@ -1,0 +1,153 @@
+package mediaset
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// Two databases swap their names while both are closed, and this server stays their primary. So the
+// swap ends every stay, all that was acknowledged before it is durable, and a crash at any point
+// leaves two media that the next primary opens under whichever names the catalog has.
+
+// ErrSwapUnknown says that the names may or may not have been swapped.
+var ErrSwapUnknown = errors.New("the catalog has not confirmed the swap")
+
+// SwapNames exchanges the names of the media of two stays, which must follow their media, and
+// which it ends. It waits for other users as HandOver does, and then returns ErrBusy. After ErrMoved
+// the caller may begin new stays and retry. Nothing has changed after any error but ErrSwapUnknown.
+func (v *Set) SwapNames(ctx context.Context, a, b *Stay) error {
+	if a.Open == nil || b.Open == nil || a.Open == b.Open {
+		return fmt.Errorf("swap %q and %q: want two working states: %w", a.Rec.Name, b.Rec.Name, atoll.ErrInvalid)
+	}
+	pair := [2]*Handle{a.Open, b.Open}
+	if err := v.whenOnlyFollowed(ctx, pair, func() {}); err != nil {
+		return err
+	}
+	// So that little is left to do while clients wait. Closing reports the errors.
+	_ = both(pair, func(o *Handle) error { return o.Volume.Checkpoint(ctx) })
+
+	self := v.session().ID()
+	var next [2]*Handle // they are loaded when the old ones have ended
+	err := v.whenOnlyFollowed(ctx, pair, func() {
+		for i, stay := range []*Stay{a, b} {
+			stay.Open.heir = self
+			v.remove(stay.Open)
+			next[i] = v.startLoading(stay.Rec)
+			next[i].refs++
+		}
+	})
+	if err != nil {
+		return err
+	}
+	ctx = context.WithoutCancel(ctx) // each step has its own deadline
+	if err = both(pair, v.closeRemoved); err != nil {
+		err = fmt.Errorf("close the databases: %w", err)
+	} else if err = v.cat.SwapNames(ctx, a.closed(), b.closed()); errors.Is(err, atoll.ErrTimeout) {
+		err = fmt.Errorf("%w: %v", ErrSwapUnknown, err)
+	}
+	for _, o := range pair {
+		v.markEnded(o)
+	}
+	if err := both(next, func(o *Handle) error { return v.logName(ctx, o) }); err != nil {
+		v.log.Warn("database not written to after a swap", "names", []string{a.Rec.Name, b.Rec.Name}, "err", err)
+	}
+	if err == nil {
+		v.note(ctx, catalog.Event{Kind: "medium", Text: "swapped with " + b.Rec.Name, Object: a.Rec.Name})
+	}
+	return err
+}
+
+func (s *Stay) closed() catalog.Closed {
+	return catalog.Closed{ID: s.Rec.ID, Name: s.Rec.Name, Epoch: s.Open.Medium.Epoch()}
+}
+
+// both runs fn for two media at once, and returns the first error.
+func both(pair [2]*Handle, fn func(*Handle) error) error {
+	var g errgroup.Group
+	for _, o := range pair {
+		g.Go(func() error { return fn(o) })
+	}
+	return g.Wait()
+}
+
+// whenOnlyFollowed runs fn, with v.mu held, when both media are open and nobody uses them but those
+// who follow them. It holds neither while it waits for the other.
+func (v *Set) whenOnlyFollowed(ctx context.Context, pair [2]*Handle, fn func()) error {
+	ctx, cancel := context.WithTimeout(ctx, moveWait)
+	defer cancel()
+	for {
+		v.mu.Lock()
+		err := v.checkOnlyFollowed(pair)
+		if err == nil {
+			fn()
+		}
+		v.mu.Unlock()
+		if err == nil || errors.Is(err, ErrMoved) {
+			return err
+		}
+		select {
+		case <-time.After(10 * time.Millisecond):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
+// checkOnlyFollowed says why two media cannot be closed now. v.mu is held.
+func (v *Set) checkOnlyFollowed(pair [2]*Handle) (err error) {
+	for _, o := range pair {
+		if o.leave != nil {
+			o.leave()
+		}
+		if v.mu.open[o.ID] != o {
+			return moved{fmt.Errorf("%q is being closed: %w", o.Name, atoll.ErrBusy)}
+		}
+		if o.staging != nil || o.refs > o.users+o.guests {
+			err = ErrInUse(o.Name)
+		}
+	}
+	return err
+}
+
+// ErrInUse returns the ErrBusy of a database with users that cannot follow it.
+func ErrInUse(name string) error {
+	return fmt.Errorf("%q is in use by REPLICAOF, an import, an export, a MiMei session or a task: %w", name, atoll.ErrBusy)
+}
+
+// logName waits until a medium is open again, and gives it back. It writes to the log, which then
+// repeats the record: a catalog that is restored from an old backup gets the name from there.
+func (v *Set) logName(ctx context.Context, o *Handle) error {
+	defer v.Put(o)
+	if <-o.ready; o.err != nil { // within OpenTimeout
+		return o.err
+	}
+	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
+	defer cancel()
+	return freeze(ctx, []*Handle{o}, func(context.Context) error { return nil })
+}
+
+// LeaveIfRenamed ends a stay that has just begun, and returns ErrRenamed, if its medium has lost the
+// name by which it was found. A later swap ends the stay.
+func (v *Set) LeaveIfRenamed(ctx context.Context, s *Stay) error {
+	if s.Open == nil || s.Open.Medium.Info().Name == s.Rec.Name {
+		return nil
+	}
+	now, err := v.cat.Medium(ctx, s.Rec.ID) // a plain rename may have overtaken the opening
+	if err == nil && now.Name != s.Rec.Name {
+		err = fmt.Errorf("open %s: %w", Called(s.Rec), ErrRenamed)
+	}
+	if err != nil {
+		s.Leave()
+	}
+	return err
+}
+
+// ErrRenamed is an ErrBusy that tells the caller to look the name up again.
+var ErrRenamed = fmt.Errorf("it was renamed: %w", atoll.ErrBusy)
