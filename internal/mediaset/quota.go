@@ -179,14 +179,18 @@ func (v *Set) Tally(ctx context.Context) {
 // wait for a count before each change.
 func (v *Set) tellDatabases() {
 	for _, o := range v.Handles() {
-		if !o.Usable() {
-			continue
+		if o.Usable() {
+			o.tellDatabase()
 		}
-		if t, _ := o.Inside.current(); t != nil {
-			if d, ok := t.(*db.DB); ok {
-				_, free := o.room.room(math.MaxInt64, math.MaxInt64)
-				d.SetFull(free < dbLeast)
-			}
+	}
+}
+
+// tellDatabase is tellDatabases for one medium.
+func (o *Handle) tellDatabase() {
+	if t, _ := o.Inside.current(); t != nil {
+		if d, ok := t.(*db.DB); ok {
+			_, free := o.room.room(math.MaxInt64, math.MaxInt64)
+			d.SetFull(free < dbLeast)
 		}
 	}
 }

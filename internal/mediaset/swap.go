@@ -40,7 +40,7 @@ func (v *Set) SwapNames(ctx context.Context, a, b *Stay) error {
 			stay.Open.heir = self
 			v.remove(stay.Open)
 			next[i] = v.startLoading(stay.Rec)
-			next[i].refs++
+			next[i].refs, next[i].swapped = 1, true
 		}
 	})
 	if err != nil {
@@ -119,6 +119,15 @@ func (v *Set) checkOnlyFollowed(pair [2]*Handle) (err error) {
 // ErrInUse returns the ErrBusy of a database with users that cannot follow it.
 func ErrInUse(name string) error {
 	return fmt.Errorf("%q is in use by REPLICAOF, an import, an export, a MiMei session or a task: %w", name, atoll.ErrBusy)
+}
+
+// applyQuotas tells a database whether its quotas are used up, before clients get it. Otherwise they
+// could swap it over and over, and write before each first tally.
+func (v *Set) applyQuotas(ctx context.Context, o *Handle) {
+	if _, err := v.Recount(ctx, o, o.Medium.Info()); err != nil {
+		v.log.Debug("quotas not applied after a swap", "medium", o.ID, "err", err)
+	}
+	o.tellDatabase()
 }
 
 // logName waits until a medium is open again, and gives it back. It writes to the log, which then

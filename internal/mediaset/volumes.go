@@ -65,6 +65,7 @@ type Handle struct {
 	guests  int        // of refs, those besides users that find the medium wherever it is
 	unused  bool       // it is closed because nobody has used it for long
 	heir    atoll.UUID // of the process that is to own it next, when it is closed
+	swapped bool       // it is reopened for a swap; set before load gets past ended
 }
 
 // Set opens volumes on demand, shares them among users, and closes idle
@@ -322,6 +323,9 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 		v.ApplyLimits(o, m.Info())
 		o.Raw = &Device{Volume: o.Volume, ops: v.ops, state: o.State, room: o.room, writers: o.writers}
 		o.Dev = nbd.Limited(o.Raw, o.Limits)
+		if o.swapped {
+			v.applyQuotas(ctx, o)
+		}
 		v.ops.open.Observe(time.Since(begun).Seconds())
 	}
 	v.mu.Lock()

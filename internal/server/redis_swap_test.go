@@ -317,6 +317,30 @@ func TestSwapKeepsUsersApart(t *testing.T) {
 	bob.want("alice", "GET k")
 }
 
+// A swap gives no respite from a quota that is used up.
+func TestSwapKeepsQuota(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig(t, testDir(t))
+	cfg.Redis = "127.0.0.1:0"
+	s := start(t, cfg, Options{})
+	zero, one := dialDatabase(t, s, 0), dialDatabase(t, s, 1)
+	zero.want("+OK", "SET k v")
+	setQuota := func(r *atollv1.SetQuotaRequest) {
+		if _, err := s.control.SetQuota(t.Context(), r); err != nil {
+			t.Fatal(err)
+		}
+	}
+	setQuota(&atollv1.SetQuotaRequest{Name: "db0", Bytes: 1 << 20}) // less than a database needs to have left
+	zero.swap("0 1")
+	one.want("-OOM no space left", "SET k more")
+	one.want("v", "GET k")
+	zero.want("+OK", "SET k other")
+	setQuota(&atollv1.SetQuotaRequest{User: catalog.Root, Bytes: 1 << 20})
+	zero.swap("0 1")
+	one.want("-OOM no space left", "SET k more")
+	one.want("other", "GET k")
+}
+
 // A catalog that is restored from a backup from before a swap gets the new names from the logs.
 func TestSwapOutlastsOldBackup(t *testing.T) {
 	t.Parallel()
