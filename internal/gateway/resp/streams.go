@@ -567,10 +567,10 @@ func (c *conn) xread(tx *db.Tx, a [][]byte) {
 		c.fail("ERR " + c.last + " command is not allowed with BLOCK option from scripts")
 		return
 	}
+	r.group, r.consumer = bytes.Clone(r.group), bytes.Clone(r.consumer)
 	for i := 0; r.group == nil && i < len(ids); i++ { // "$" keeps its meaning if the wait begins anew
 		ids[i] = appendID(nil, r.from[i])
 	}
-	r.group, r.consumer = bytes.Clone(r.group), bytes.Clone(r.consumer)
 	c.blockFor(tx, a, r.keys, r.block, r.blockAt, db.Stream, func(tx *db.Tx) bool {
 		done := c.read(tx, &r)
 		r.waiting = true
