@@ -74,3 +74,23 @@ func (c *Catalog) addRename(ctx context.Context, t *Txn, w string, closed Closed
 	t.Read = append(t.Read, nameKey(to))
 	return nil
 }
+
+// NameRevisions returns, as of one moment, the revision at which each name was last given to a
+// medium; 0 if none has it.
+func (c *Catalog) NameRevisions(ctx context.Context, names []string) ([]int64, error) {
+	ctx, done := bound(ctx)
+	defer done()
+	keys := make([]string, len(names))
+	for i, name := range names {
+		keys[i] = nameKey(name)
+	}
+	got, err := c.read(ctx, keys...)
+	if err != nil {
+		return nil, fmt.Errorf("look up %d names: %w", len(names), err)
+	}
+	revisions := make([]int64, len(names))
+	for i := range got {
+		revisions[i] = int64(got[i].Mod)
+	}
+	return revisions, nil
+}

@@ -26,8 +26,13 @@ func catSwap(t *testing.T, p pair) {
 	defer s.Close(p.ctx)
 	a, b := closedPair(t, p, s)
 	wantErr(t, p.a.SwapNames(p.ctx, a, a), atoll.ErrInvalid)
+	names := []string{"a", "missing", "b"}
+	before := must(p.b.NameRevisions(p.ctx, names))(t)
 	if err := p.a.SwapNames(p.ctx, a, b); err != nil {
 		t.Fatal(err)
+	}
+	if after := must(p.b.NameRevisions(p.ctx, names))(t); before[0] == 0 || after[0] <= before[0] || after[1] != 0 || after[2] <= before[2] {
+		t.Errorf("the revisions of %q were %v, and are %v", names, before, after)
 	}
 	wantErr(t, p.a.SwapNames(p.ctx, a, b), atoll.ErrConflict) // they have other names now
 	a.Name, b.Name = "b", "a"

@@ -1,6 +1,7 @@
 package mediaset
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/medium/db"
 )
 
 // Two databases swap their names while both are closed, and this server stays their primary. So the
@@ -20,14 +22,15 @@ import (
 var ErrSwapUnknown = errors.New("the catalog has not confirmed the swap")
 
 // SwapNames exchanges the names of the media of two stays, which must follow their media, and
-// which it ends. It waits for other users as HandOver does, and then returns ErrBusy. After ErrMoved
-// the caller may begin new stays and retry. Nothing has changed after any error but ErrSwapUnknown.
+// which it ends. It waits for scripts and other users as HandOver does, and then returns ErrBusy. After
+// ErrMoved the caller may begin new stays and retry. The end of ctx calls it off until it closes the
+// media. Nothing has changed after any error but ErrSwapUnknown.
 func (v *Set) SwapNames(ctx context.Context, a, b *Stay) error {
 	if a.Open == nil || b.Open == nil || a.Open == b.Open {
 		return fmt.Errorf("swap %q and %q: want two working states: %w", a.Rec.Name, b.Rec.Name, atoll.ErrInvalid)
 	}
 	pair := [2]*Handle{a.Open, b.Open}
-	if err := v.whenOnlyFollowed(ctx, pair, func() {}); err != nil {
+	if err := v.whenOnlyFollowed(ctx, a, b, func() {}); err != nil {
 		return err
 	}
 	// So that little is left to do while clients wait. Closing reports the errors.
@@ -35,7 +38,7 @@ func (v *Set) SwapNames(ctx context.Context, a, b *Stay) error {
 
 	self := v.session().ID()
 	var next [2]*Handle // they are loaded when the old ones have ended
-	err := v.whenOnlyFollowed(ctx, pair, func() {
+	err := v.whenOnlyFollowed(ctx, a, b, func() {
 		for i, stay := range []*Stay{a, b} {
 			stay.Open.heir = self
 			v.remove(stay.Open)
@@ -58,8 +61,8 @@ func (v *Set) SwapNames(ctx context.Context, a, b *Stay) error {
 	if err := both(next, func(o *Handle) error { return v.logName(ctx, o) }); err != nil {
 		v.log.Warn("database not written to after a swap", "names", []string{a.Rec.Name, b.Rec.Name}, "err", err)
 	}
-	if err == nil {
-		v.note(ctx, catalog.Event{Kind: "medium", Text: "swapped with " + b.Rec.Name, Object: a.Rec.Name})
+	if err == nil { // no event: any user could push all others out of the history
+		v.log.Info("databases swapped", "names", []string{a.Rec.Name, b.Rec.Name})
 	}
 	return err
 }
@@ -77,27 +80,41 @@ func both(pair [2]*Handle, fn func(*Handle) error) error {
 	return g.Wait()
 }
 
-// whenOnlyFollowed runs fn, with v.mu held, when both media are open and nobody uses them but those
-// who follow them. It holds neither while it waits for the other.
-func (v *Set) whenOnlyFollowed(ctx context.Context, pair [2]*Handle, fn func()) error {
-	ctx, cancel := context.WithTimeout(ctx, moveWait)
-	defer cancel()
-	for {
+// whenOnlyFollowed runs fn, with v.mu held, when both media are open, run no script, and nobody uses
+// them but those who follow them. It holds neither while it waits for the other.
+func (v *Set) whenOnlyFollowed(ctx context.Context, a, b *Stay, fn func()) error {
+	for begun := time.Now(); ; {
+		err := cmp.Or(a.checkTurnFree(), b.checkTurnFree())
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
 		v.mu.Lock()
-		err := v.checkOnlyFollowed(pair)
-		if err == nil {
+		if err = cmp.Or(v.checkOnlyFollowed([2]*Handle{a.Open, b.Open}), err); err == nil {
 			fn()
 		}
 		v.mu.Unlock()
-		if err == nil || errors.Is(err, ErrMoved) {
+		if err == nil || errors.Is(err, ErrMoved) || time.Since(begun) > moveWait {
 			return err
 		}
 		select {
 		case <-time.After(10 * time.Millisecond):
 		case <-ctx.Done():
-			return err
 		}
 	}
+}
+
+// checkTurnFree refuses a database whose closing would wait, and keep the other one closed as long.
+func (s *Stay) checkTurnFree() error {
+	d, ok := s.Tenant.(*db.DB)
+	if !ok || d.Err() != nil {
+		return nil
+	}
+	tx := d.TryEnter()
+	if tx == nil {
+		return fmt.Errorf("%q is busy with a script or another long command: %w", s.Rec.Name, atoll.ErrBusy)
+	}
+	tx.Leave()
+	return nil
 }
 
 // checkOnlyFollowed says why two media cannot be closed now. v.mu is held.

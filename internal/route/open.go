@@ -99,6 +99,9 @@ func (rt *Router) findAndOpen(ctx context.Context, r Request) (*Local, *Remote, 
 	if err != nil {
 		return nil, nil, err
 	}
+	if rt.afterLookup != nil {
+		rt.afterLookup()
+	}
 	if _, version, _ := mediaset.SplitName(r.Name); version != "" || r.Placement == OnlyHere {
 		local, err := rt.openHere(ctx, rec, r)
 		return local, nil, err

@@ -23,6 +23,8 @@ type Options struct {
 	// Note records an event.
 	Note func(context.Context, catalog.Event)
 	Log  *slog.Logger
+	// AfterLookup is for tests: Open calls it between finding a medium and opening it. It may be nil.
+	AfterLookup func()
 }
 
 // Router finds the primary of a medium and reaches it. Its methods may be called concurrently.
@@ -36,13 +38,15 @@ type Router struct {
 	auth       *auth.Service
 	leases     *leases
 	log        *slog.Logger
+
+	afterLookup func()
 }
 
 // New returns a router. The caller closes it.
 func New(o Options) *Router {
 	return &Router{
 		cat: o.Catalog, volumes: o.Media, neighbours: o.Peers, identity: o.Identity, session: o.Session, note: o.Note,
-		auth: o.Auth, leases: newLeases(o.Catalog), log: o.Log,
+		auth: o.Auth, leases: newLeases(o.Catalog), log: o.Log, afterLookup: o.AfterLookup,
 	}
 }
 

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -21,6 +22,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/route"
 )
 
@@ -79,7 +81,7 @@ func TestSwapDatabases(t *testing.T) {
 	spare.want(":2", "RPUSH jobs job job")
 	moveTo(t, first, "db0", first)
 	moveTo(t, first, "db1", second)
-	if _, err := first.control.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
+	if _, err := second.control.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
 		t.Fatal(err)
 	}
 	var blocked, watching, tracking []*redisClient
@@ -96,6 +98,10 @@ func TestSwapDatabases(t *testing.T) {
 		return live.until("blocked_clients") == "blocked_clients:2"
 	})
 
+	version := dialRedis(t, second)
+	version.want("+OK", "SELECT db0@last")
+	version.want("old", "GET k")
+
 	spare.swap("1 0")
 	live.want("new", "GET k")
 	spare.want("old", "GET k")
@@ -111,6 +117,12 @@ func TestSwapDatabases(t *testing.T) {
 	spare.want("-ERR no such database", "SELECT db2@1")
 	spare.want("+OK", "SELECT db1@1") // versions go with the data
 	spare.want("old", "GET k")
+	if _, err := second.control.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
+		t.Fatal(err)
+	}
+	spare.want("+OK", "SELECT db0@last")
+	spare.want("new", "GET k")
+	version.want("-ERR the name of the selected version now means another database; SELECT it again", "GET k")
 	for _, name := range []string{"db0", "db1"} {
 		rec, err := first.cat.MediumByName(t.Context(), name)
 		if o, ok := hosted(first, name); err != nil || !ok || o.ID != rec.ID {
@@ -137,18 +149,47 @@ func TestSwapOvertakesLookup(t *testing.T) {
 	s, ctx := start(t, cfg, Options{}), t.Context()
 	c := dialRedis(t, s)
 	c.want("+OK", "SET k v")
-	rec, err := s.cat.MediumByName(ctx, "db0")
+	router := route.New(route.Options{Catalog: s.cat, Media: s.volumes, Auth: s.logins, Session: s.session, Log: s.log,
+		AfterLookup: sync.OnceFunc(func() { c.swap("0 1") })})
+	defer router.Close()
+	local, _, err := router.Open(ctx, databaseRequest("db0"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.swap("0 1")
-	stay, err := s.volumes.VisitRecord(ctx, rec, "")
-	if err != nil {
-		t.Fatal(err)
+	defer local.Leave()
+	c.want("$-1", "GET k")
+	if rec, err := s.cat.MediumByName(ctx, "db0"); err != nil || local.Rec.ID != rec.ID {
+		t.Errorf("opened medium %v, but db0 is %v: %v", local.Rec.ID, rec.ID, err)
 	}
-	if err := s.volumes.LeaveIfRenamed(ctx, stay); !errors.Is(err, mediaset.ErrRenamed) {
-		t.Errorf("opened under its old name: %v", err)
+}
+
+// databaseRequest asks for a database as the Redis gateway does.
+func databaseRequest(name string) route.Request {
+	return route.Request{Credential: auth.Trusted(), Action: auth.Write, Kind: catalog.KindDB, Name: name, Follows: true}
+}
+
+// A swap that is called off before the databases are closed is not done.
+func TestSwapCalledOff(t *testing.T) {
+	t.Parallel()
+	cfg := testConfig(t, testDir(t))
+	cfg.Redis = "127.0.0.1:0"
+	s := start(t, cfg, Options{})
+	var stays []*mediaset.Stay
+	for n := range 2 {
+		dialDatabase(t, s, n).want("+OK", fmt.Sprint("SET k ", n))
+		local, _, err := s.router.Open(t.Context(), databaseRequest(fmt.Sprint("db", n)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer local.Leave()
+		stays = append(stays, &local.Stay)
 	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := s.volumes.SwapNames(ctx, stays[0], stays[1]); !errors.Is(err, context.Canceled) {
+		t.Errorf("the swap has ended with %v", err)
+	}
+	dialRedis(t, s).want("0", "GET k")
 }
 
 // swapCall is INCR or GET in a database, or SWAPDB.
@@ -244,7 +285,7 @@ func TestSwapLinearizable(t *testing.T) {
 }
 
 // A swap is refused with the cause, and changes nothing, beside a server of the release that could
-// serve a database under its old name, and while a database has a user that cannot follow it.
+// serve a database under its old name, and while a database has a script or a user that cannot follow it.
 func TestSwapRefused(t *testing.T) {
 	t.Parallel()
 	first, second := pair(t, Options{})
@@ -258,6 +299,19 @@ func TestSwapRefused(t *testing.T) {
 			t.Errorf("%s, want %s", reply, want)
 		}
 	}
+	scripted, beside := dialDatabase(t, first, 4), dialRedis(t, first)
+	scripted.want("+OK", "SET other v")
+	moveTo(t, first, "db4", first)
+	local, _, err := first.router.Open(ctx, databaseRequest("db4"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer local.Leave()
+	turn := local.Tenant.(*db.DB).Enter() // as a script has it
+	endScript := sync.OnceFunc(func() { turn.Leave() })
+	defer endScript()
+	beside.send("SWAPDB 0 4")
+
 	var waiting []*redisClient
 	for i, s := range []*Server{first, second} {
 		dialDatabase(t, s, 1+i).want("+OK", "SET other v")
@@ -274,6 +328,9 @@ func TestSwapRefused(t *testing.T) {
 	for i, c := range waiting {
 		refused(c, fmt.Sprintf(`-TRYAGAIN the databases were not swapped: "db%d" is in use by REPLICAOF, an import`, 1+i))
 	}
+	refused(beside, `-TRYAGAIN the databases were not swapped: "db4" is busy with a script`)
+	c.want("v", "GET k")
+	endScript()
 
 	older := second.session().Process()
 	older.ID, older.Host, older.Wire, older.FollowsSwaps = atoll.UUID{}, "older", "", false

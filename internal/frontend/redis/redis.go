@@ -69,7 +69,7 @@ func (s *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	if err != nil {
 		return err
 	}
-	o := resp.Options{Open: s.openForRedis, Replace: s.replace, Swap: s.swap, Peers: s.peers, Trusted: catalog.Root, Version: env.Version,
+	o := resp.Options{Open: s.openForRedis, Replace: s.replace, Swap: s.swap, Revisions: s.revisions, Peers: s.peers, Trusted: catalog.Root, Version: env.Version,
 		MaxClients: env.Listen.MaxConnections(), Memory: env.Memory, Log: env.Log}
 	if l != nil && l.Policy.Login {
 		o.Login = s.redisLogin
@@ -160,7 +160,11 @@ func (s *Frontend) openForRedis(ctx context.Context, user, name string, create b
 		return none, &resp.Elsewhere{Connect: remote.Dialer(ALPN)}
 	}
 	d := local.Tenant.(*db.DB)
-	return resp.Database{DB: d, Writer: !d.ReadOnly(), Leave: local.Leave}, nil
+	opened := resp.Database{DB: d, Writer: !d.ReadOnly(), Leave: local.Leave}
+	if local.Open == nil {
+		opened.VersionOf = local.Rec.ID
+	}
+	return opened, nil
 }
 
 // create makes a database for the user of a credential.

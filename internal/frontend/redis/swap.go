@@ -57,6 +57,15 @@ func (s *Frontend) swap(ctx context.Context, user, first, second string) error {
 	}
 }
 
+// revisions implements resp.Options.Revisions.
+func (s *Frontend) revisions(ctx context.Context, user string, names []string) ([]int64, error) {
+	paths := make([]string, len(names))
+	for i, name := range names {
+		paths[i] = request(user, name).Name
+	}
+	return s.env.Catalog.NameRevisions(ctx, paths)
+}
+
 // checkServersFollowSwaps refuses while a server runs that could open a database under the name that
 // it had before a swap, and serve it so.
 func (s *Frontend) checkServersFollowSwaps() error {

@@ -268,7 +268,7 @@ func (c *conn) selectDB(_ *db.Tx, a [][]byte) {
 		return
 	}
 	if c.multi != nil && c.multi.running { // opened before
-		c.db, c.dbName = nil, name
+		c.selectInMulti(name)
 		c.ok()
 		return
 	}
@@ -288,7 +288,7 @@ func (c *conn) selectDB(_ *db.Tx, a [][]byte) {
 				return
 			}
 			c.leaveFar()
-			c.db, c.dbName = nil, name
+			c.db, c.dbName, c.versionOf = nil, name, o.VersionOf
 			c.ok()
 		}
 	})
@@ -915,7 +915,10 @@ func (c *conn) flushall(tx *db.Tx, a [][]byte) {
 	c.leaveFor(func() func() {
 		ctx, cancel := context.WithTimeout(context.Background(), syncLimit)
 		defer cancel()
-		var failed error
+		checkNames, failed := s.watchNames(ctx, user)
+		if failed != nil {
+			return func() { c.err(failed) }
+		}
 		for i := range databases {
 			name := "db" + strconv.Itoa(i)
 			o, err := s.open(user, name, false)
@@ -932,6 +935,9 @@ func (c *conn) flushall(tx *db.Tx, a [][]byte) {
 			if err != nil && failed == nil {
 				failed = err
 			}
+		}
+		if failed == nil {
+			failed = checkNames()
 		}
 		return func() {
 			if failed != nil {

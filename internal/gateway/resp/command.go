@@ -332,6 +332,10 @@ func (c *conn) use(need flags, again func(), a [][]byte) bool {
 	}
 	if o := c.db; o != nil && (o.DB != s.empty || o.fresh && !create) {
 		o.fresh = false
+		if o.VersionOf != 0 && o.VersionOf != c.versionOf {
+			c.checkVersion(again, a)
+			return false
+		}
 		if need&write != 0 && !o.writable() {
 			c.readOnly()
 			return false
@@ -421,8 +425,8 @@ func (c *conn) await(name string, create bool, again func(), fail func(error)) {
 	c.awaitOpening(name, create, late, again, fail)
 }
 
-// awaitOpening is await. A client that is late for a lookup does not take its word that the
-// database is missing, which may have been created or swapped since. It waits for the next.
+// awaitOpening is await. A client that is late for a lookup does not take its word on a version,
+// or that the database is missing: it may have been created or swapped since. It waits for the next.
 func (c *conn) awaitOpening(name string, create, late bool, again func(), fail func(error)) {
 	s, user := c.l.s, c.user
 	o := s.startOpening(user, name, create)
@@ -434,7 +438,7 @@ func (c *conn) awaitOpening(name string, create, late bool, again func(), fail f
 				fail(o.err)
 				return
 			}
-			if late && o.db == s.empty {
+			if late && (o.db == s.empty || isVersion(name)) {
 				c.awaitOpening(name, create, false, again, fail)
 				return
 			}

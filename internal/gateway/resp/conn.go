@@ -86,6 +86,9 @@ type conn struct {
 	long    transfer
 	mem     memory
 
+	versionOf atoll.MediumID     // whose version the client has selected; 0 if that is not known yet
+	endSwap   context.CancelFunc // see callOffSwap
+
 	userStats *userStats    // see stats
 	running   *commandStats // of the last command that began
 	failures  *int64        // counts the request that runs if it fails; nil after its first error
@@ -97,6 +100,9 @@ type conn struct {
 
 // ready is called when something happened to the socket.
 func (c *conn) ready(events uint32) {
+	if events&(unix.EPOLLHUP|unix.EPOLLRDHUP|unix.EPOLLERR) != 0 {
+		c.callOffSwap()
+	}
 	if events&unix.EPOLLOUT != 0 && len(c.out) > c.sent && !c.in && !c.away {
 		c.flush()
 	}
@@ -404,6 +410,7 @@ func (c *conn) close() {
 	c.endMonitor()
 	c.endTracking()
 	c.leaveFar()
+	c.callOffSwap()
 	c.endTransfers()
 	c.releaseMemory()
 	delete(c.l.conns, c.fd)

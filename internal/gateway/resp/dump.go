@@ -302,6 +302,9 @@ func (c *conn) transfer(tx *db.Tx, from, to []byte, name string, replace, away b
 		defer cancel()
 		var done bool
 		o, err := s.open(user, name, true)
+		if err == nil && source.Err() != nil { // after a swap, the name may mean the source
+			err = atoll.ErrClosed
+		}
 		if err == nil && !o.Writer {
 			err = atoll.ErrDenied
 		}
@@ -318,6 +321,9 @@ func (c *conn) transfer(tx *db.Tx, from, to []byte, name string, replace, away b
 				}
 				return nil
 			})
+			if err != nil {
+				err = errHalfMoved(err)
+			}
 		}
 		s.hand(user, name, o)
 		return func() {

@@ -167,14 +167,16 @@ func (c *conn) execOpen(p plan, again func()) {
 // false if the transaction was refused, or goes on later.
 func (c *conn) openParts(p plan, again func()) bool {
 	s, m := c.l.s, c.multi
+	c.forgetMissing(p)
 	for i := 1; i < len(p); i++ {
 		x := &p[i]
 		if !x.used && Numbered(x.name) {
 			continue
 		}
 		x.o = s.known(c.user, x.name)
-		if x.o == nil || x.o.DB == s.empty && (x.writes || !slices.Contains(m.opened, x.name)) {
-			if m.opened = append(m.opened, x.name); len(m.opened) > maxOpens {
+		lookedUp := slices.Contains(m.opened, x.name)
+		if x.o == nil || x.o.DB == s.empty && (x.writes || !lookedUp) || x.o.VersionOf != 0 && !lookedUp {
+			if m.opened, m.opens = append(m.opened, x.name), m.opens+1; m.opens > maxOpens {
 				c.refuseMulti(atoll.ErrUnavailable)
 			} else {
 				c.await(x.name, x.writes, again, func(err error) { c.refuseSplit(err, again) })
@@ -328,7 +330,7 @@ func (c *conn) runMulti(p plan, changed *part) {
 
 // runUnit runs commands of a transaction as one unit. It returns false if they were taken back.
 func (c *conn) runUnit(p plan, changed *part, list []queued) bool {
-	m, from, name := c.multi, len(c.out), c.dbName
+	m, from, name, versionOf := c.multi, len(c.out), c.dbName, c.versionOf
 	c.array(len(m.list))
 	run := func() error {
 		for _, q := range list {
@@ -350,7 +352,7 @@ func (c *conn) runUnit(p plan, changed *part, list []queued) bool {
 		err = run()
 	}
 	if err != nil {
-		c.out, c.db, c.dbName = c.out[:from], nil, name
+		c.out, c.db, c.dbName, c.versionOf = c.out[:from], nil, name, versionOf
 		delete(c.l.s.scripts.libs, changed.o.DB) // it may have loaded some
 		if j := c.l.jobs.current; j != nil {
 			j.messages = nil

@@ -23,6 +23,8 @@ type multi struct {
 	running  bool
 	caching  bool     // it came after CLIENT CACHING
 	opened   []string // the databases that were opened for it
+	opens    int      // how often that was done
+	seen     []*db.DB // see forgetMissing
 	grew     bool     // a command has run that needs space
 	rerouted bool     // see refuseSplit
 	abort    error    // why what has run of it is to be taken back

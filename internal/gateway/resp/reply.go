@@ -60,6 +60,7 @@ var errorTexts = []struct {
 	{atoll.ErrNotExist, "ERR no such database"},
 	{atoll.ErrFenced, "TRYAGAIN the database moves to another server"},
 	{atoll.ErrClosed, "TRYAGAIN the database was closed"},
+	{errSwapped, "TRYAGAIN databases were swapped or renamed meanwhile"},
 	{atoll.ErrNoSpace, "OOM no space left"},
 	{atoll.ErrUnavailable, "TRYAGAIN the database is not available"},
 	{atoll.ErrBusy, "TRYAGAIN the database is busy"},

@@ -27,6 +27,9 @@ type Database struct {
 	DB     *db.DB
 	Writer bool   // whether the user may change it
 	Leave  func() // is called when the server does not need it any more; may be nil
+
+	// VersionOf is the medium of which this is a version; 0 for a working state.
+	VersionOf atoll.MediumID
 }
 
 // User is who a client is. Users do not see each other's connections, messages and events.
@@ -48,6 +51,9 @@ type Options struct {
 	// primary of the first. After an error other than ErrUnknownOutcome they are as they were. Without
 	// Swap, SWAPDB is refused.
 	Swap func(ctx context.Context, user, first, second string) error
+	// Revisions returns a number for each name of a user's databases, as of one moment. It is 0 for a
+	// missing one, and changes whenever the name is given to a database. It may be nil without Swap.
+	Revisions func(ctx context.Context, user string, names []string) ([]int64, error)
 	// Login checks a password, and returns whose it is. Nil lets everyone in.
 	Login func(ctx context.Context, user, password string) (User, error)
 	// Trusted is the administrator that clients are when Login is nil; "default" if empty.
@@ -83,6 +89,7 @@ type Server struct {
 	endLife   context.CancelFunc
 	replays   sync.Map // the *db.DB of each replay, by its user
 	followers followers
+	swaps     swapQueue
 
 	nextID atomic.Int64
 	count  atomic.Int64 // clients

@@ -18,9 +18,6 @@ import (
 // ErrUnknownOutcome is in the error of an Options.Swap that may have been done.
 var ErrUnknownOutcome = errors.New("it is not known whether this was done")
 
-// errPrimaryLost says that the primary got a SWAPDB and has not answered.
-var errPrimaryLost = errors.New("no answer from the primary")
-
 // forwardedSwapLimit bounds the wait for a primary's answer. That may take syncLimit for each of
 // getting both databases, closing them and opening them, and some more for the catalog.
 const forwardedSwapLimit = 4 * syncLimit
@@ -45,11 +42,27 @@ func (c *conn) swapdb(_ *db.Tx, a [][]byte) {
 	case low == high:
 		c.ok()
 	default:
-		s, user, relayed := c.l.s, c.user, c.relayed
+		s := c.l.s
+		r := &swapRequest{user: c.user, low: strconv.FormatInt(low, 10), high: strconv.FormatInt(high, 10), relayed: c.relayed}
+		if r.wanted, c.endSwap = context.WithCancel(s.running); c.half {
+			c.callOffSwap()
+		}
 		c.leaveFor(func() func() {
-			reply, err := s.swap(user, strconv.FormatInt(low, 10), strconv.FormatInt(high, 10), relayed)
-			return func() { c.answerSwap(reply, err) }
+			reply, err := s.swap(r)
+			return func() {
+				c.callOffSwap()
+				c.answerSwap(reply, err)
+			}
 		})
+	}
+}
+
+// callOffSwap ends the client's SWAPDB, if it has one that can still be stopped. A library that has
+// hung up after a timeout sends the command again, and two swaps undo each other.
+func (c *conn) callOffSwap() {
+	if c.endSwap != nil {
+		c.endSwap()
+		c.endSwap = nil
 	}
 }
 
@@ -61,10 +74,7 @@ func (c *conn) answerSwap(reply string, err error) {
 		c.fail(reply[1:])
 	case err == nil:
 		c.ok()
-	case errors.Is(err, errPrimaryLost):
-		c.l.s.log.Debug("client disconnected: the outcome of its command is unknown", "peer", c.peer, "err", err)
-		c.leave()
-	case errors.Is(err, ErrUnknownOutcome):
+	case errors.Is(err, ErrUnknownOutcome): // after a close without a reply, libraries would resend
 		c.fail("ERR " + oneLine(err.Error()))
 		c.leave()
 	case c.relayed && (errors.As(err, new(*Elsewhere)) || c.l.s.life.Err() != nil):
@@ -72,6 +82,8 @@ func (c *conn) answerSwap(reply string, err error) {
 		c.leave()
 	case errors.Is(err, atoll.ErrDenied), errors.Is(err, atoll.ErrNoSpace):
 		c.err(err)
+	case c.half && errors.Is(err, context.Canceled):
+		c.fail("ERR the databases were not swapped: the client has closed its side of the connection")
 	case mayPass(err):
 		c.fail("TRYAGAIN the databases were not swapped: " + oneLine(err.Error()))
 	default:
@@ -95,21 +107,35 @@ func mayPass(err error) bool {
 
 // swap swaps two databases by their numbers, here or, unless the request was forwarded already, at
 // the primary. The reply is one line without its end.
-func (s *Server) swap(user, low, high string, relayed bool) (reply string, err error) {
+func (s *Server) swap(r *swapRequest) (reply string, err error) {
 	if s.o.Swap == nil {
 		return "", atoll.ErrUnsupported
 	}
-	ctx, cancel := context.WithTimeout(s.life, syncLimit)
+	if err := r.wanted.Err(); err != nil {
+		return "", err
+	}
+	wait, err := s.swaps.add(r, time.Now())
+	if err != nil {
+		return "", err
+	}
+	defer s.swaps.remove(r)
+	ctx, cancel := context.WithTimeout(r.wanted, syncLimit)
 	defer cancel()
+	defer context.AfterFunc(s.life, cancel)()
+	select {
+	case <-time.After(wait):
+	case <-ctx.Done():
+		return "", ctx.Err()
+	}
 	for pause := farPause; ; pause = min(2*pause, farPauseMax) {
-		err = s.o.Swap(ctx, user, "db"+low, "db"+high)
+		err = s.o.Swap(ctx, r.user, "db"+r.low, "db"+r.high)
 		var there *Elsewhere
-		if relayed || !errors.As(err, &there) {
+		if r.relayed || !errors.As(err, &there) {
 			return "+OK", err
 		}
 		var f *far
-		if f, err = there.begin(ctx, guest{User: user, DB: "db" + low, Proto: 2}); err == nil {
-			if reply, err = f.swap(s.running, low, high); !errors.Is(err, atoll.ErrFenced) {
+		if f, err = there.begin(ctx, guest{User: r.user, DB: "db" + r.low, Proto: 2}); err == nil {
+			if reply, err = f.swap(r.wanted, r.low, r.high); !errors.Is(err, atoll.ErrFenced) {
 				return reply, err
 			}
 		}
@@ -121,7 +147,8 @@ func (s *Server) swap(user, low, high string, relayed bool) (reply string, err e
 	}
 }
 
-// swap sends SWAPDB and ends the session. ErrFenced if the other server is not the primary.
+// swap sends SWAPDB and ends the session, which calls the swap off if ctx has ended. ErrFenced if the
+// other server is not the primary.
 func (f *far) swap(ctx context.Context, low, high string) (reply string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, forwardedSwapLimit)
 	defer cancel()
@@ -131,7 +158,7 @@ func (f *far) swap(ctx context.Context, low, high string) (reply string, err err
 	out, done, _, err := f.ask()
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("%w: %v", errPrimaryLost, err)
+		return "", fmt.Errorf("%w: no answer from the primary: %v", ErrUnknownOutcome, err)
 	case done == 0:
 		return "", fmt.Errorf("the primary has changed: %w", atoll.ErrFenced)
 	}

@@ -115,6 +115,7 @@ func TestSwapThroughAnotherServer(t *testing.T) {
 
 	servers.dyingPrimary("1")
 	c.send("SWAPDB", "0", "1")
+	c.wantNext("-ERR it is not known whether this was done") // libraries would resend after a mere close
 	c.isClosed()
 	servers.dial(1, "alice").want("zero", "GET", "k") // it was not sent again
 }

@@ -115,6 +115,10 @@ type section struct {
 }
 
 func (s *Server) syncForClient(ctx context.Context, abort func(), user string, out io.Writer) error {
+	checkNames, err := s.watchNames(ctx, user)
+	if err != nil {
+		return err
+	}
 	mark := (rand.Text() + rand.Text())[:rdb.EndMarkSize]
 	head := bufio.NewWriter(out) // held back with the file's start, so that an early error can be told
 	fmt.Fprintf(head, "$EOF:%s\r\n", mark)
@@ -142,6 +146,9 @@ func (s *Server) syncForClient(ctx context.Context, abort func(), user string, o
 		if end(); err != nil {
 			return fmt.Errorf("%s: %w", g.DB, err)
 		}
+	}
+	if err := checkNames(); err != nil {
+		return err
 	}
 	if err := w.End(); err != nil {
 		return err
