@@ -96,6 +96,9 @@ type Media interface {
 	// For Redis's INFO.
 	PeekDatabase(atoll.MediumID) *db.DB
 
+	// For SWAPDB.
+	SwapNames(ctx context.Context, a, b *mediaset.Stay) error
+
 	// For MiMei's imports.
 	AnyImportLocked() bool
 	LockForImport(ctx context.Context, s *mediaset.Stay, on bool) error

@@ -65,6 +65,7 @@ type Handle struct {
 	guests  int        // of refs, those besides users that find the medium wherever it is
 	unused  bool       // it is closed because nobody has used it for long
 	heir    atoll.UUID // of the process that is to own it next, when it is closed
+	swapped bool       // it is reopened for a swap; set before load gets past ended
 }
 
 // Set opens volumes on demand, shares them among users, and closes idle
@@ -234,9 +235,7 @@ func (v *Set) Acquire(ctx context.Context, rec catalog.Medium) (*Handle, error) 
 		}
 		o := v.mu.open[rec.ID]
 		if o == nil {
-			o = &Handle{ID: rec.ID, Name: rec.Name, ready: make(chan struct{}), Ended: make(chan struct{}), attached: newAttachments()}
-			v.mu.open[rec.ID] = o
-			v.wg.Go(func() { v.load(o, rec) })
+			o = v.startLoading(rec)
 		}
 		o.refs++
 		v.mu.Unlock()
@@ -259,6 +258,14 @@ func (v *Set) Acquire(ctx context.Context, rec catalog.Medium) (*Handle, error) 
 			return nil, fmt.Errorf("open volume %q: %w", rec.Name, atoll.ErrTimeout)
 		}
 	}
+}
+
+// startLoading adds the handle of a medium that has none, and begins to open it. v.mu is held.
+func (v *Set) startLoading(rec catalog.Medium) *Handle {
+	o := &Handle{ID: rec.ID, Name: rec.Name, ready: make(chan struct{}), Ended: make(chan struct{}), attached: newAttachments()}
+	v.mu.open[rec.ID] = o
+	v.wg.Go(func() { v.load(o, rec) })
+	return o
 }
 
 // load opens a volume on behalf of all who wait for it.
@@ -316,6 +323,9 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 		v.ApplyLimits(o, m.Info())
 		o.Raw = &Device{Volume: o.Volume, ops: v.ops, state: o.State, room: o.room, writers: o.writers}
 		o.Dev = nbd.Limited(o.Raw, o.Limits)
+		if o.swapped {
+			v.applyQuotas(ctx, o)
+		}
 		v.ops.open.Observe(time.Since(begun).Seconds())
 	}
 	v.mu.Lock()
@@ -325,6 +335,9 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 			delete(v.mu.open, o.ID)
 		}
 		return
+	}
+	if now := m.Info(); rec.State == catalog.MediumLive && now.Name != o.Name { // it was swapped since rec was read
+		o.Name = now.Name
 	}
 	v.mu.devices[o.Dev] = o
 	v.wg.Go(func() { v.watch(o) })
@@ -437,14 +450,22 @@ func (v *Set) Put(o *Handle) {
 
 // end closes a volume that was removed from the set.
 func (v *Set) end(o *Handle) error {
-	defer func() {
-		v.mu.Lock()
-		if v.mu.ending[o.ID] == o {
-			delete(v.mu.ending, o.ID)
-		}
-		v.mu.Unlock()
-		close(o.Ended)
-	}()
+	defer v.markEnded(o)
+	return v.closeRemoved(o)
+}
+
+// markEnded lets a medium that was closed be opened again.
+func (v *Set) markEnded(o *Handle) {
+	v.mu.Lock()
+	if v.mu.ending[o.ID] == o {
+		delete(v.mu.ending, o.ID)
+	}
+	v.mu.Unlock()
+	close(o.Ended)
+}
+
+// closeRemoved is end without markEnded.
+func (v *Set) closeRemoved(o *Handle) error {
 	<-o.ready
 	if o.err != nil {
 		return nil

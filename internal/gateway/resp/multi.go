@@ -23,6 +23,8 @@ type multi struct {
 	running  bool
 	caching  bool     // it came after CLIENT CACHING
 	opened   []string // the databases that were opened for it
+	opens    int      // how often that was done
+	seen     []*db.DB // see forgetMissing
 	grew     bool     // a command has run that needs space
 	rerouted bool     // see refuseSplit
 	abort    error    // why what has run of it is to be taken back
@@ -285,7 +287,9 @@ func (l *loop) serveBlocked() {
 		if d.Err() != nil {
 			for _, list := range on.clients { // nothing was done for them, and they may wait elsewhere
 				for _, c := range list {
-					c.giveUp(c.wait, c.wait.again)
+					if w := c.wait; w != nil && w.db == d { // it is listed twice if it names a key twice
+						c.giveUp(w, w.again)
+					}
 				}
 			}
 		} else if on.woken && l.enter(d) {

@@ -30,7 +30,7 @@ func groupOf(key []byte) []byte {
 	switch {
 	case len(key) >= collectionPrefix && (key[0] == prefixElement || key[0] == prefixScore):
 		return key[:collectionPrefix]
-	case len(key) > 0 && (key[0] == prefixExpiry || key[0] == prefixGarbage):
+	case len(key) > 0 && (key[0] == prefixExpiry || key[0] == prefixGarbage || key[0] == prefixFieldsDue):
 		return key[:1]
 	}
 	return nil
