@@ -198,7 +198,7 @@ func (c *conn) call(cmd *command, a [][]byte) {
 // hasOpen reports whether use has nothing to do. Asking saves the allocation of its function.
 func (c *conn) hasOpen(need flags) bool {
 	o := c.db
-	return o != nil && o.DB != c.l.s.empty && o.DB.Err() == nil && (need&write == 0 || o.writable())
+	return o != nil && o.DB != c.l.s.empty && o.VersionOf == 0 && o.DB.Err() == nil && (need&write == 0 || o.writable())
 }
 
 // resume is call for a command that had to wait. It takes no element for a client that has left.
