@@ -85,7 +85,7 @@ func (c *conn) run(a [][]byte) {
 	switch {
 	case cmd.arity > 0 && len(a) != cmd.arity || len(a) < -cmd.arity:
 		c.refuse("ERR wrong number of arguments for '" + cmd.name + "' command")
-	case cmd.subcommands != nil && cmd.subcommandProblem(a) != "":
+	case c.known && cmd.subcommands != nil && cmd.subcommandProblem(a) != "":
 		c.refuse(cmd.subcommandProblem(a))
 	case !c.known && cmd.flags&anyone == 0:
 		c.refuse("NOAUTH Authentication required.")
