@@ -82,6 +82,25 @@ func TestDiskFilesystems(t *testing.T) {
 	}
 }
 
+// An imported ext4 with blocks of 1 KiB mounts.
+func TestDiskWithSmallBlocks(t *testing.T) {
+	t.Parallel()
+	needRoot(t)
+	need(t, "mkfs.ext4", "losetup")
+	s := startServer(t, "--nbd", "none")
+	files, image := tempDir(t), filepath.Join(s.dir, "image")
+	if err := os.WriteFile(filepath.Join(files, "a"), []byte("text"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	run(t, "mkfs.ext4", "-q", "-b", "1024", "-d", files, image, "8M")
+	s.atoll("volume", "import", image, "disk")
+	m := attachDevice(machine(t, s, atollPath), "disk", "--mount")
+	if got := run(t, "cat", filepath.Join(m.dir, "a")); got != "text" {
+		t.Errorf("the file has %q", got)
+	}
+	m.mustDetach()
+}
+
 // holds checks that a volume or version mounts and has a file.
 func (m *mounted) holds(volume string, i int) {
 	t := m.s.t

@@ -58,8 +58,8 @@ func TestMkfsKeepsData(t *testing.T) {
 	refused("last", fmt.Sprint("byte ", 5<<30-1), last, 5<<30-4096)
 
 	write("zeros", "64M", make([]byte, 1<<20), 1<<20)
-	if r := attach("zeros"); r.code != 0 {
-		t.Fatalf("a volume of zeros is not formatted: %s", r.err)
+	if r := attach("zeros"); r.code != 0 || !strings.Contains(r.err, "was blank and is formatted") {
+		t.Fatalf("a volume of zeros is not formatted, or nobody is told: %s", r.err)
 	}
 	c, super := dial(t, s.uri(prefix+"zeros")), make([]byte, 4096)
 	defer c.Close()

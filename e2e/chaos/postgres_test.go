@@ -137,8 +137,14 @@ func (d *postgresDrill) round() {
 	d.through("a takeover", func() {
 		other.Kill()
 		d.must("sync .")
+		_, err := shell(d.t.Context(), filepath.Join(d.at.dir, sharedFiles), nil, "sync .")
+		must(d.t, err)
 		start(other)
 	})
+	moveTo(other)
+	for _, s := range d.Servers {
+		d.through("a restart of "+s.Name, func() { must(d.t, s.Stop()); start(s) })
+	}
 }
 
 // through runs a fault, and waits until the mount is served, pgbench goes on and the cluster is healthy.

@@ -1,7 +1,7 @@
 package chaos
 
 import (
-	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -27,7 +27,7 @@ echo $n`
 // startSharers has two servers write to one file system. The function that it returns ends that,
 // and checks that neither has seen an error or lost a change.
 func (d *postgresDrill) startSharers(at ...*Server) (finish func()) {
-	ctx := context.Background()
+	ctx := d.t.Context()
 	dir := func(s *Server) string { return filepath.Join(s.dir, sharedFiles) }
 	run := func(s *Server, args ...string) {
 		_, err := s.Atoll(ctx, args...)
@@ -42,15 +42,16 @@ func (d *postgresDrill) startSharers(at ...*Server) (finish func()) {
 	run(first, "umount", dir(first))
 	_, err := shell(ctx, dir(at[0]), nil, "echo 0 >counter")
 	must(d.t, err)
-	counts := make(chan int, len(at))
+	type outcome struct {
+		steps int
+		err   error
+	}
+	outcomes := make(chan outcome, len(at))
 	for _, s := range at {
 		go func() {
 			out, err := shell(ctx, dir(s), nil, sharerScript, s.Name)
-			if err != nil {
-				d.t.Errorf("the writer at %s: %v", s.Name, err)
-			}
-			n, _ := strconv.Atoi(strings.TrimSpace(string(out))) // none after an error
-			counts <- n
+			n, nerr := strconv.Atoi(strings.TrimSpace(string(out)))
+			outcomes <- outcome{n, errors.Join(err, nerr)}
 		}()
 	}
 	return func() {
@@ -58,7 +59,9 @@ func (d *postgresDrill) startSharers(at ...*Server) (finish func()) {
 		must(d.t, err)
 		total := 0
 		for range at {
-			total += <-counts
+			o := <-outcomes
+			must(d.t, o.err)
+			total += o.steps
 		}
 		got, err := shell(ctx, dir(at[0]), nil, "cat counter; grep -cx line log; wc -l <log")
 		if must(d.t, err); string(got) != strings.Repeat(fmt.Sprintln(total), 3) {

@@ -189,9 +189,6 @@ func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 		return nil, fmt.Errorf("another client has used the source of a copy: %w", ErrNotResumable)
 	}
 	result, applied := r.c.Applied(id)
-	if op == opWrite || overwrites(p) { // the mark does not say that the file has the data
-		applied = applied && !answered && (r.c.Intact() || r.c.WritesThrough(node))
-	}
 	succeeded := applied || answered
 	var ino uint64
 	for node := range nodesOf(op, before) {

@@ -157,3 +157,24 @@ func TestGraceIsNotRenewed(t *testing.T) {
 		t.Error("the grace period has begun again")
 	}
 }
+
+// A write's mark counts only if its data were durable before the crash.
+func TestMarkWithoutData(t *testing.T) {
+	for _, synced := range []bool{false, true} {
+		r := newReopened(t)
+		c, ino, at := sharer(t, r)
+		no(t, errors.Join(c.Write(t.Context(), ino, make([]byte, 9000), 0, false), c.For(2).MarkDone(ino, 9000), r.syncNames()))
+		if synced {
+			no(t, r.Attach(ClientOptions{}).Fsync(t.Context(), ino))
+		}
+		for epoch := range uint64(2) { // a conflict during the first recovery changes nothing
+			r.crash(Options{Medium: 7, Epoch: 2 + epoch})
+			c, err := r.Recover(at, journalOptions())
+			no(t, err)
+			if n, applied := c.Applied(2); applied != synced || applied && n != 9000 {
+				t.Errorf("synced: %v; applied: %v, with %d bytes", synced, applied, n)
+			}
+			no(t, c.Exclude(ino))
+		}
+	}
+}

@@ -37,8 +37,8 @@ import (
 //	l inode dir      how many names a file has there that has or had several
 //	m                parked sessions of mounts, from a close to the next open
 //	j                sessions of mounts that can be recovered after a crash
-//	j session slot   a request that was applied, in varints: serial number, request, and the
-//	                 inode that it made, the bytes that it wrote, or an append's inode and end
+//	j session slot   a request that was applied, in varints: serial number, request, inode;
+//	                 for an append also its end, for another write 0 and its length
 //
 // A cookie is the hash of the name (xxHash, 55 bits) and 7 bits that tell names of
 // equal hash apart.

@@ -196,13 +196,13 @@ func (c *Client) mark(b *batch, ino uint64) {
 func (c *Client) putMark(b *batch, facts ...uint64) {
 	n := c.session.marks.Add(1)
 	k := key2(keyRecovery, c.id, n%MaxJournal)
-	var room [4 * binary.MaxVarintLen64]byte
+	var room [5 * binary.MaxVarintLen64]byte
 	b.set(k.two(), appendVarints(appendVarints(room[:0], n, c.request), facts...))
 }
 
 // MarkDone notes the result of the client's request, which has changed a file's data and was committed.
 // That change is durable with the mark only if the session writes the file through.
-func (c *Client) MarkDone(result uint64) error {
+func (c *Client) MarkDone(ino, result uint64) error {
 	if !c.sharesJournal() || !c.session.checkpointed.Load() || c.repeating() {
 		return nil
 	}
@@ -211,7 +211,7 @@ func (c *Client) MarkDone(result uint64) error {
 	}
 	defer c.f.end()
 	b := c.f.index.batch()
-	c.mark(b, result)
+	c.putMark(b, ino, 0, result)
 	return b.commit()
 }
 
@@ -226,21 +226,25 @@ func (c *Client) markAppend(in *inode) error {
 	return b.commit()
 }
 
-// loadMarks finds the session's latest requests that the file system has. It drops the marks of lost
-// appends, because others will soon take their place.
+// dataMark is that of an append, which has an end, or of MarkDone.
+type dataMark struct{ slot, request, ino, end, result uint64 }
+
+// loadMarks finds the session's latest requests that the file system has. It drops the marks whose data
+// may be lost, before others' appends or new conflicts could make them look true.
 func (c *Client) loadMarks(p *replay) error {
-	type appendMark struct{ slot, request, ino, end uint64 }
-	var appends []appendMark
+	var data []dataMark
 	p.applied, p.appended = map[uint64]uint64{}, map[uint64]bool{}
 	last := uint64(0)
 	from, to := key2(keyRecovery, c.id, 0), key2(keyRecovery, c.id, MaxJournal)
 	err := c.f.index.scan(from.two(), to.two(), func(_, value []byte) (bool, error) {
 		v := &varints{rest: value}
 		n, request, ino := v.number(), v.number(), v.number()
-		if last = max(last, n); len(v.rest) > 0 {
-			appends = append(appends, appendMark{n % MaxJournal, request, ino, v.number()})
-		} else {
+		if last = max(last, n); len(v.rest) == 0 {
 			p.applied[request] = ino
+		} else if end := v.number(); end > 0 {
+			data = append(data, dataMark{n % MaxJournal, request, ino, end, 0})
+		} else {
+			data = append(data, dataMark{n % MaxJournal, request, ino, 0, v.number()})
 		}
 		if v.bad {
 			return false, fmt.Errorf("applied request of a mount: %w", atoll.ErrCorrupt)
@@ -248,26 +252,37 @@ func (c *Client) loadMarks(p *replay) error {
 		return true, nil
 	})
 	c.session.marks.Store(last)
-	if err != nil || len(appends) == 0 {
+	if err != nil || len(data) == 0 {
 		return err
 	}
-	var lost []uint64
-	for _, m := range appends {
-		switch a, err := c.attr(m.ino); {
-		case err != nil && err != ErrStale:
+	b := c.f.index.batch()
+	for _, m := range data {
+		switch kept, err := c.hasData(m); {
+		case err != nil:
+			b.cancel()
 			return err
-		case c.Intact(), err == nil && uint64(a.Size) >= m.end:
+		case !kept:
+			k := key2(keyRecovery, c.id, m.slot)
+			b.delete(k.two())
+		case m.end > 0:
 			p.appended[m.request] = true
 		default:
-			lost = append(lost, m.slot)
+			p.applied[m.request] = m.result
 		}
 	}
-	b := c.f.index.batch()
-	for _, slot := range lost {
-		k := key2(keyRecovery, c.id, slot)
-		b.delete(k.two())
-	}
 	return b.commit()
+}
+
+// hasData reports whether the file system is sure to have the change of a mark.
+func (c *Client) hasData(m dataMark) (bool, error) {
+	if c.Intact() || m.end == 0 {
+		return c.Intact() || c.WritesThrough(m.ino), nil
+	}
+	a, err := c.attr(m.ino)
+	if err == ErrStale {
+		return false, nil
+	}
+	return uint64(a.Size) >= m.end, err
 }
 
 func dropMarks(b *batch, session uint64) {

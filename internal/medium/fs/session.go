@@ -359,7 +359,11 @@ func (f *FS) expireSessions(now time.Time) {
 		return age > 2*MaxPause || s.wanted && min(age, now.Sub(f.opened)) > lockGrace || s.overflow.Load()
 	})
 	f.dropCrashed(func(c *Client) bool {
-		age := now.Sub(time.Unix(0, c.session.lostAt.Load())).Abs()
+		lostAt := c.session.lostAt.Load()
+		if lostAt == 0 { // it has just been recovered
+			return false
+		}
+		age := now.Sub(time.Unix(0, lostAt)).Abs()
 		// Programs on the mount with the lease do not tell when they wait for a lock.
 		return age > MaxPause || age > lockGrace && f.clients.lessee.Load() != nil && len(c.Locked()) > 0
 	})
