@@ -157,7 +157,9 @@ func TestExpiredFieldsAreAnnounced(t *testing.T) {
 
 func TestNoFieldExpiresBesideOlderServers(t *testing.T) {
 	o, other := startClocked(t), startOurs(t)
+	other.shelf.mu.Lock()
 	other.shelf.split = true
+	other.shelf.mu.Unlock()
 	other.Must("HSETEX", "h", "EX", "100000", "FIELDS", "1", "a", "1")
 	o.Must("HSETEX", "h", "EX", "100000", "FIELDS", "1", "a", "1")
 	payload := o.Text("DUMP", "h")

@@ -266,7 +266,9 @@ func TestImportRefusals(t *testing.T) {
 
 func TestSplitDatabasesRefuseWhatWouldChange(t *testing.T) {
 	o := startOurs(t)
+	o.shelf.mu.Lock()
 	o.shelf.split = true
+	o.shelf.mu.Unlock()
 	if _, err := o.load(resp.ImportOptions{}, golden(t, "redis-7.0")); !errors.Is(err, atoll.ErrUnsupported) {
 		t.Errorf("a score that is no integer: %v", err)
 	}
