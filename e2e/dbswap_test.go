@@ -106,18 +106,18 @@ func TestSwapBesideRelease(t *testing.T) {
 	need(t, "git")
 	c, ctx := &cluster{t: t}, t.Context()
 	addr := fmt.Sprint("127.0.0.1:", freePorts(t, 1))
-	current := c.join("controller,node,gateway", "--redis", addr).program
-	c.program = releasedProgram(t)
-	older := c.join("gateway", "--redis", "none")
+	c.program = releasedProgram(t) // it cannot join a cluster of a later format level
+	first, older := c.join("controller,node,gateway", "--redis", addr), c.join("node,gateway", "--redis", "none")
+	first.stop()
+	first.program = atollPath
+	first.start()
 	r := dialNumbered(t, addr, 0)
-	if err := r.Set(ctx, "k", "v", 0).Err(); err != nil {
-		t.Fatal(err)
-	}
+	eventually(t, "the key is set", func() bool { return r.Set(ctx, "k", "v", 0).Err() == nil })
 	if err := r.Do(ctx, "SWAPDB", 0, 1).Err(); err == nil || !strings.Contains(err.Error(), "runs an older release") {
 		t.Fatalf("beside the release: %v", err)
 	}
 	older.stop()
-	older.program = current
+	older.program = atollPath
 	older.start()
 	eventually(t, "the databases are swapped", func() bool { return r.Do(ctx, "SWAPDB", 0, 1).Err() == nil })
 	if v, err := dialNumbered(t, addr, 1).Get(ctx, "k").Result(); v != "v" {
