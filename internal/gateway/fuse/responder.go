@@ -247,7 +247,7 @@ func (s *responder) execute(p, head, data []byte) (int, gofuse.Status) {
 		if opcode(p) != opFallocate {
 			written = uint64(binary.NativeEndian.Uint32(head[replyHeader:]))
 		}
-		err = s.raw.c.For(requestID(p) &^ resentBit).MarkDone(s.raw.node(changedNode(p)), written)
+		err = s.raw.c.For(requestID(p)&^resentBit).MarkDone(s.raw.node(changedNode(p)), written)
 	}
 	if err != nil {
 		return 0, gofuse.EIO // its outcome is not known
