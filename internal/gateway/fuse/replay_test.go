@@ -104,6 +104,20 @@ func (c *crashing) awaitLoss() {
 	c.pause()
 }
 
+// beginRecovery crashes the primary, and returns the responder that waits for the journal at the next one.
+func (c *crashing) beginRecovery() *responder {
+	c.disconnect()
+	c.p.crash()
+	o := Options{}
+	o.defaults("")
+	s, err := newResponder(c.p.f, o, link{}, c.paused.ticket)
+	no(c.t, err)
+	c.t.Cleanup(s.end)
+	_, err = s.negotiate(c.paused.ticket.Init)
+	no(c.t, err)
+	return s
+}
+
 // crash has the primary lose what is not durable.
 func (p *primary) crash() {
 	p.f.Abort()
@@ -336,15 +350,7 @@ func TestReplayLeavesModes(t *testing.T) {
 	c.stopCheckpoints()
 	c.stopCheckpoints = func() {}
 	startScript(t, c.Dir()).says("touch a b; chmod 4755 a; chown 1 a; chmod 600 a; sync b", "")
-	c.disconnect()
-	c.p.crash()
-	o := Options{}
-	o.defaults("")
-	s, err := newResponder(c.p.f, o, link{}, c.paused.ticket)
-	no(t, err)
-	defer s.end()
-	_, err = s.negotiate(c.paused.ticket.Init)
-	no(t, err)
+	s := c.beginRecovery()
 	list, _ := c.paused.journal.plan()
 	for _, e := range list {
 		_, err := s.recovery.replay(e.request(), e.answer[:e.answerLen])

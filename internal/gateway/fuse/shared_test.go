@@ -247,22 +247,16 @@ func TestMountDuringRecovery(t *testing.T) {
 	c.stopCheckpoints()
 	c.stopCheckpoints = func() {}
 	startScript(t, c.Dir()).says("echo late >a", "")
-	c.disconnect()
-	c.p.crash()
-	o := Options{}
-	o.defaults("")
-	s, err := newResponder(c.p.f, o, link{}, c.paused.ticket)
-	no(t, err)
-	defer s.end()
-	_, err = s.negotiate(c.paused.ticket.Init)
-	no(t, err)
+	s := c.beginRecovery()
 	mounted := make(chan *responder, 1)
 	go func() {
+		o := Options{}
+		o.defaults("")
 		next, _ := newResponder(c.p.f, o, link{}, nil) // only a ticket can be refused
 		mounted <- next
 	}()
 	time.Sleep(50 * time.Millisecond) // if it is not waiting by then, less is tested
-	_, err = c.paused.journal.replay(s.recovery, nil)
+	_, err := c.paused.journal.replay(s.recovery, nil)
 	no(t, err)
 	next := <-mounted
 	defer next.end()
