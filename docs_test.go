@@ -38,6 +38,7 @@ var formats = []struct{ title, file string }{
 	{"Wire: frames between members", "internal/wire/format.go"},
 	{"NBD: memory shared with clients", "internal/gateway/nbd/shared.go"},
 	{"NBD: attachments", "internal/gateway/nbd/attachment.go"},
+	{"Servers: the history of load and capacity", "internal/history/format.go"},
 	{"Catalog: keys and values", "internal/catalog/format.go"},
 	{"Catalog: backups", "internal/catalog/backup.go"},
 }

@@ -36,6 +36,8 @@ var layers = map[string]int{
 	"internal/node":   4,
 	"internal/stream": 4,
 
+	"internal/history": 4,
+
 	"internal/medium":     5,
 	"internal/controller": 5,
 	"internal/heal":       5,

@@ -34,6 +34,7 @@ type Client struct {
 	Users    atollv1connect.UserServiceClient
 	Tasks    atollv1connect.TaskServiceClient
 	Mounts   atollv1connect.MountServiceClient
+	Insight  atollv1connect.InsightServiceClient
 	Demo     atollv1connect.DemoServiceClient
 	http     *http.Client
 	base     string
@@ -118,6 +119,7 @@ func NewClient(addr string, cred Credential, tlsConf *tls.Config) (*Client, erro
 		Users:    atollv1connect.NewUserServiceClient(hc, base, opts...),
 		Tasks:    atollv1connect.NewTaskServiceClient(hc, base, opts...),
 		Mounts:   atollv1connect.NewMountServiceClient(hc, base, opts...),
+		Insight:  atollv1connect.NewInsightServiceClient(hc, base, opts...),
 		Demo:     atollv1connect.NewDemoServiceClient(hc, base, opts...),
 		http:     hc, base: base, cred: cred, unix: unix, tls: tlsConf, opts: opts, invoked: new(sync.Map),
 	}

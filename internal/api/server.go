@@ -53,6 +53,7 @@ type Backend interface {
 	Users
 	Tasks
 	FileMounts
+	Insight
 	Rights
 
 	// Healthy returns nil when the server can serve.
@@ -183,6 +184,7 @@ func serveCalls(mux *http.ServeMux, o Options) {
 	mux.Handle(atollv1connect.NewUserServiceHandler(userService{b}, opts...))
 	mux.Handle(atollv1connect.NewTaskServiceHandler(taskService{b}, opts...))
 	mux.Handle(atollv1connect.NewMountServiceHandler(mountService{b}, opts...))
+	mux.Handle(atollv1connect.NewInsightServiceHandler(insightService{b}, opts...))
 	if o.Demo != nil {
 		mux.Handle(atollv1connect.NewDemoServiceHandler(demoService{o.Demo}, opts...))
 	}

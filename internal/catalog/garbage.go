@@ -34,7 +34,7 @@ func (c *Catalog) SetGarbage(ctx context.Context, id atoll.MediumID, bytes int64
 	ctx, done := bound(ctx)
 	defer done()
 	w, key := c.mark(), garbagePrefix+id.String()
-	if _, _, err := c.commit(ctx, w, Txn{Then: []Op{{Key: key, Value: encode(w, Usage{bytes})}}, Read: []string{key}}); err != nil {
+	if _, _, err := c.commit(ctx, w, Txn{Then: []Op{{Key: key, Value: encode(w, Usage{Bytes: bytes})}}, Read: []string{key}}); err != nil {
 		return fmt.Errorf("record the garbage of medium %v: %w", id, err)
 	}
 	return nil

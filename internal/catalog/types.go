@@ -153,6 +153,8 @@ type Process struct {
 	Started time.Time    `json:"started"`
 	Duty    Duty         `json:"duty,omitzero"`
 	Space   ProcessSpace `json:"space,omitzero"`
+	// Activity is what it has done since it started, as of some seconds ago.
+	Activity Activity `json:"activity,omitzero"`
 	// Problems are what only this process can see, the worst first.
 	Problems []Problem `json:"problems,omitempty"`
 	// FollowsSwaps says that it checks a medium's name after opening it, as SwapNames requires.

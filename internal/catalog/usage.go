@@ -13,6 +13,8 @@ import (
 // versions refer to.
 type Usage struct {
 	Bytes int64 `json:"bytes"`
+	// VersionBytes is about what only its versions hold, with all replicas or shards.
+	VersionBytes int64 `json:"versionBytes,omitempty"`
 }
 
 // usageKey is under the name of the user to whom the medium belongs, so that what
@@ -23,12 +25,12 @@ func usageKey(user string, id atoll.MediumID) string {
 
 // ReportUsage records what a medium takes. ErrConflict when its record was changed since
 // it was read as m: the medium may be gone, or somebody else's.
-func (c *Catalog) ReportUsage(ctx context.Context, m Medium, bytes int64) error {
+func (c *Catalog) ReportUsage(ctx context.Context, m Medium, u Usage) error {
 	ctx, done := bound(ctx)
 	defer done()
 	w, key := c.mark(), recordKey(m.ID)
 	_, ok, err := c.commit(ctx, w, Txn{
-		If: []Cmp{{Key: key, Rev: m.Rev}}, Then: []Op{{Key: usageKey(m.Owner, m.ID), Value: encode(w, Usage{bytes})}}, Read: []string{usageKey(m.Owner, m.ID)},
+		If: []Cmp{{Key: key, Rev: m.Rev}}, Then: []Op{{Key: usageKey(m.Owner, m.ID), Value: encode(w, u)}}, Read: []string{usageKey(m.Owner, m.ID)},
 	})
 	if err == nil && !ok {
 		err = atoll.ErrConflict
@@ -63,6 +65,26 @@ func (c *Catalog) Usages(ctx context.Context, user string) (map[atoll.MediumID]i
 		out[id] = u.Bytes
 	}
 	return out, nil
+}
+
+// VersionBytes adds up what only versions hold, of all media.
+func (c *Catalog) VersionBytes(ctx context.Context) (sum int64, err error) {
+	ctx, done := bound(ctx)
+	defer done()
+	_, err = c.walk(ctx, Scan{Prefix: usagePrefix}, false, func(page []KeyValue) error {
+		for _, kv := range page {
+			var u Usage
+			if err := decode(kv, &u); err != nil {
+				return err
+			}
+			sum += u.VersionBytes
+		}
+		return nil
+	})
+	if err != nil {
+		return 0, fmt.Errorf("add up what versions hold: %w", err)
+	}
+	return sum, nil
 }
 
 // hand lists the writes by which a medium's usage goes over to another user.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
@@ -34,6 +35,17 @@ func (h *judge) defects() {
 		}
 		keys = keys[n:]
 	}
+}
+
+// DefectsOf returns the problems that are recorded of one medium.
+func DefectsOf(st *catalog.State, id atoll.MediumID) (out []catalog.Problem) {
+	for key, d := range st.Defects {
+		if key.Medium == id {
+			out = append(out, defectProblem(key.Code, d))
+		}
+	}
+	slices.SortFunc(out, func(a, b catalog.Problem) int { return cmp.Compare(a.Code, b.Code) })
+	return out
 }
 
 // defectProblem puts a defect into words.

@@ -59,6 +59,8 @@ type allowance struct {
 	other int64 // what the user's other media take
 	told  int64 // what the catalog knows of this one, -1: nothing
 	seen  int64 // at the last tally
+
+	versions versionSpace
 }
 
 // newAllowance begins with the medium's own quota; that of its user comes with the
@@ -240,11 +242,11 @@ func (v *Set) tallyOne(ctx context.Context, o *Handle, rec catalog.Medium, users
 	exact, since := a.takes()
 	live := exact + since
 	far := max(live-a.told, a.told-live)
-	if a.told < 0 || far >= max(tallyBytes, live/tallyPart) || far > 0 && live == a.seen {
-		if err := v.cat.ReportUsage(ctx, rec, live); err != nil {
+	if a.versions.update(o, exact, since) || a.told < 0 || far >= max(tallyBytes, live/tallyPart) || far > 0 && live == a.seen {
+		if err := v.cat.ReportUsage(ctx, rec, catalog.Usage{Bytes: live, VersionBytes: a.versions.bytes}); err != nil {
 			return err
 		}
-		a.told = live
+		a.told, a.versions.told = live, a.versions.bytes
 	}
 	a.seen = live
 	h := users[rec.Owner]

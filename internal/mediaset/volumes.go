@@ -55,6 +55,7 @@ type Handle struct {
 
 	attached *attachments
 	writers  *writers
+	counted  activity // as of countActivity
 
 	// Guarded by Set.mu.
 	refs    int
@@ -115,6 +116,7 @@ type Set struct {
 	}
 
 	failures failureLog
+	activity activity // of all media that were ever open here
 }
 
 // New returns an empty set, and registers its metrics.
@@ -471,6 +473,7 @@ func (v *Set) closeRemoved(o *Handle) error {
 		return nil
 	}
 	v.NoteEnd(o)
+	v.countActivity(o)
 	err := v.shut(o)
 	if o.Medium.Shortfall().Any() { // sealing may just have left a replica out
 		RecordIncomplete(v.closing, v.cat, v.session(), v.log, o.Medium.Info())
@@ -514,6 +517,9 @@ func (v *Set) shut(o *Handle) error {
 		o.Medium.Doubt()
 	}
 	v.recordGarbage(ctx, o)
+	if err == nil {
+		v.recordVersionSpace(ctx, o)
+	}
 	return errors.Join(err, o.Medium.HandOver(ctx, o.heir))
 }
 

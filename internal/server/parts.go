@@ -86,12 +86,17 @@ func (s *Server) newControl() {
 	})
 	b := service.New(service.Options{
 		Catalog: s.cat, Media: s.volumes, Router: s.router, Disks: s.disks, Health: s.monitor, Auth: s.logins,
-		URLs: s.nbd.URLs, Settings: s.cfg.settingMessages, Session: s.session, Note: s.events.Note,
+		URLs: s.nbd.URLs, Redis: s.redis, Mounts: s.files, Settings: s.cfg.settingMessages, Session: s.session, Note: s.events.Note,
 		Stopping: s.stopping, Group: &s.wg, Background: s.users, Log: s.log,
 		Node: s.cfg.has("node"), Gateway: s.cfg.has("gateway"), Replicas: s.cfg.Replicas, RepairFrom: s.cfg.RepairFrom, TrashKeep: s.cfg.TrashKeep,
 		Version: s.opts.Version, Demo: s.opts.Demo,
 	})
 	s.control = &control{Backend: b, Membership: s.membership, Monitor: s.monitor, Service: s.logins, FileMounts: s.files}
+}
+
+func (s *Server) startHistory(context.Context, context.Context) error {
+	s.onStop(s.control.StartHistory(s.home.Path("history"), s.opts.historyStep))
+	return nil
 }
 
 func (c *Config) settingMessages() (out []*atollv1.Setting) {

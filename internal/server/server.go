@@ -58,6 +58,8 @@ type Options struct {
 	weighEvery time.Duration // 0: the constant
 	etcdQuota  int64         // of the embedded etcd; 0: its default
 	level      int           // newest format level; 0: catalog.Level
+
+	historyStep time.Duration // 0: history.Step
 }
 
 // Took tells how long the stages of the start took.
@@ -143,7 +145,7 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 		}
 	}()
 	steps := []func(context.Context, context.Context) error{
-		s.openHome, s.checkPorts, s.openCatalog, s.openMembers, s.openSession, s.openDisks, s.startController, s.openVolumes, s.startHealer, s.guardCatalog, s.startFrontends, s.serveAPI,
+		s.openHome, s.checkPorts, s.openCatalog, s.openMembers, s.openSession, s.openDisks, s.startController, s.openVolumes, s.startHealer, s.guardCatalog, s.startFrontends, s.startHistory, s.serveAPI,
 	}
 	if o.offline {
 		steps = []func(context.Context, context.Context) error{s.openHome, s.openCatalog, s.openMembers, s.openSession, s.openDisks, s.openVolumes}

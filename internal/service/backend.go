@@ -21,6 +21,7 @@ import (
 	"github.com/atollstore/atoll/internal/controller"
 	"github.com/atollstore/atoll/internal/disks"
 	"github.com/atollstore/atoll/internal/health"
+	"github.com/atollstore/atoll/internal/history"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/volume"
@@ -39,6 +40,9 @@ type Options struct {
 	Auth    *auth.Service
 	// URLs lists the NBD addresses of an export; with keys, they open it for anyone.
 	URLs func(r catalog.Medium, export string, keys bool) []string
+	// Redis and Mounts are the gateways that are asked for their clients.
+	Redis  RedisGateway
+	Mounts ClientLister
 	// Settings lists the server's settings.
 	Settings func() []*atollv1.Setting
 	// Session returns the server's present session.
@@ -77,6 +81,9 @@ type Backend struct {
 	stopping <-chan struct{}
 	wg       *sync.WaitGroup
 	log      *slog.Logger
+
+	history      *history.Recorder // set by StartHistory
+	versionBytes versionBytes
 }
 
 var _ api.DemoBackend = (*Backend)(nil)

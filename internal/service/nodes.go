@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -95,9 +96,21 @@ func moves(st *catalog.State, nodes []*atollv1.Node) {
 		for _, mv := range set.Moves {
 			if m := byID[mv.New]; m != nil {
 				m.Joining++
+				countIncoming(m, mv)
 			}
 		}
 	}
+}
+
+// countIncoming adds a move to those of its new member, which stay sorted.
+func countIncoming(n *atollv1.Node, mv catalog.Move) {
+	i, found := slices.BinarySearchFunc(n.Incoming, mv, func(have *atollv1.NodeMove, mv catalog.Move) int {
+		return cmp.Or(cmp.Compare(have.From, uint32(mv.Old)), cmp.Compare(have.Reason, string(mv.Why)))
+	})
+	if !found {
+		n.Incoming = slices.Insert(n.Incoming, i, &atollv1.NodeMove{From: uint32(mv.Old), Reason: string(mv.Why)})
+	}
+	n.Incoming[i].Copysets++
 }
 
 // repair tells how far repair is, nil when there is nothing to repair.

@@ -375,6 +375,8 @@ func (b *Backend) Conceal(ctx context.Context, who api.Caller, response any) err
 		return (rights{b, who.Name, who.Dir}).filterClones(ctx, r.Versions)
 	case *atollv1.ListChildrenResponse:
 		return (rights{b, who.Name, who.Dir}).filterChildren(ctx, r)
+	case *atollv1.ListClientsResponse:
+		concealClients(r, who.Name)
 	case *atollv1.ListTasksResponse:
 		var mine []*atollv1.Task
 		for _, t := range r.Tasks {

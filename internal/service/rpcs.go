@@ -128,6 +128,14 @@ func allRPCs() []rpc {
 		{procedure: rpcs.MountServiceUnmountProcedure, who: admins},
 		{procedure: rpcs.MountServiceListMountsProcedure, who: admins},
 
+		{procedure: rpcs.InsightServiceGetHistoryProcedure, who: users},
+		{procedure: rpcs.InsightServiceGetHistorySamplesProcedure, who: admins},
+		{procedure: rpcs.InsightServiceGetCapacityProcedure, who: users},
+		{procedure: rpcs.InsightServiceGetMediumHealthProcedure, who: owner, medium: "name", primary: (*Backend).findMedium},
+		{procedure: rpcs.InsightServiceListClientsProcedure, who: owner, medium: "name"}, // it asks all servers
+		{procedure: rpcs.InsightServiceListKeysProcedure, who: owner, medium: "name", primary: (*Backend).findDatabase},
+		{procedure: rpcs.InsightServiceGetKeyProcedure, who: owner, medium: "name", primary: (*Backend).findDatabase},
+
 		{procedure: rpcs.DemoServiceInjectProcedure, who: admins},
 		{procedure: rpcs.DemoServiceAddNodeProcedure, who: admins},
 	}

@@ -97,6 +97,9 @@ func (b *Backend) describeCluster(out *atollv1.GetStatusResponse) {
 			Version: p.Version, Started: timestamppb.New(p.Started), Answering: p.ID == b.session().ID(),
 			Media: int32(p.Duty.Media), Work: p.Duty.Work,
 		})
+		if last := out.Processes[len(out.Processes)-1]; last.Answering {
+			last.Redis = b.opts.Redis.Addr()
+		}
 	}
 	sort.Slice(out.Processes, func(i, j int) bool {
 		return out.Processes[i].Started.AsTime().Before(out.Processes[j].Started.AsTime())

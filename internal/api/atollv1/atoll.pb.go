@@ -733,6 +733,7 @@ type Process struct {
 	Answering     bool                   `protobuf:"varint,10,opt,name=answering,proto3" json:"answering,omitempty"` // this is the process that answers
 	Media         int32                  `protobuf:"varint,11,opt,name=media,proto3" json:"media,omitempty"`         // that it is the primary of, as of some seconds ago
 	Work          int64                  `protobuf:"varint,12,opt,name=work,proto3" json:"work,omitempty"`           // about requests a second to these, large ones counting as several
+	Redis         string                 `protobuf:"bytes,60,opt,name=redis,proto3" json:"redis,omitempty"`          // address for Redis clients; only of the process that answers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -851,6 +852,13 @@ func (x *Process) GetWork() int64 {
 	return 0
 }
 
+func (x *Process) GetRedis() string {
+	if x != nil {
+		return x.Redis
+	}
+	return ""
+}
+
 type ListNodesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -959,7 +967,8 @@ type Node struct {
 	CopyError     string                 `protobuf:"bytes,24,opt,name=copy_error,json=copyError,proto3" json:"copy_error,omitempty"`
 	StrayBytes    int64                  `protobuf:"varint,25,opt,name=stray_bytes,json=strayBytes,proto3" json:"stray_bytes,omitempty"` // of replicas that are to be evicted
 	DownSince     *timestamppb.Timestamp `protobuf:"bytes,26,opt,name=down_since,json=downSince,proto3" json:"down_since,omitempty"`
-	Heir          uint32                 `protobuf:"varint,27,opt,name=heir,proto3" json:"heir,omitempty"` // its replacement while it is drained
+	Heir          uint32                 `protobuf:"varint,27,opt,name=heir,proto3" json:"heir,omitempty"`        // its replacement while it is drained
+	Incoming      []*NodeMove            `protobuf:"bytes,60,rep,name=incoming,proto3" json:"incoming,omitempty"` // whose place it is taking, and why
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1183,6 +1192,74 @@ func (x *Node) GetHeir() uint32 {
 	return 0
 }
 
+func (x *Node) GetIncoming() []*NodeMove {
+	if x != nil {
+		return x.Incoming
+	}
+	return nil
+}
+
+// NodeMove counts the copysets in which a node is taking the place of another.
+type NodeMove struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          uint32                 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`    // 0: it is an additional member
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"` // lost, errors, drain, short, apart or balance
+	Copysets      int32                  `protobuf:"varint,3,opt,name=copysets,proto3" json:"copysets,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeMove) Reset() {
+	*x = NodeMove{}
+	mi := &file_atoll_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeMove) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeMove) ProtoMessage() {}
+
+func (x *NodeMove) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeMove.ProtoReflect.Descriptor instead.
+func (*NodeMove) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *NodeMove) GetFrom() uint32 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *NodeMove) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *NodeMove) GetCopysets() int32 {
+	if x != nil {
+		return x.Copysets
+	}
+	return 0
+}
+
 type SetNodeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1194,7 +1271,7 @@ type SetNodeRequest struct {
 
 func (x *SetNodeRequest) Reset() {
 	*x = SetNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[11]
+	mi := &file_atoll_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1206,7 +1283,7 @@ func (x *SetNodeRequest) String() string {
 func (*SetNodeRequest) ProtoMessage() {}
 
 func (x *SetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[11]
+	mi := &file_atoll_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1219,7 +1296,7 @@ func (x *SetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{11}
+	return file_atoll_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SetNodeRequest) GetId() uint32 {
@@ -1252,7 +1329,7 @@ type AddDiskRequest struct {
 
 func (x *AddDiskRequest) Reset() {
 	*x = AddDiskRequest{}
-	mi := &file_atoll_proto_msgTypes[12]
+	mi := &file_atoll_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1264,7 +1341,7 @@ func (x *AddDiskRequest) String() string {
 func (*AddDiskRequest) ProtoMessage() {}
 
 func (x *AddDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[12]
+	mi := &file_atoll_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1277,7 +1354,7 @@ func (x *AddDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddDiskRequest.ProtoReflect.Descriptor instead.
 func (*AddDiskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{12}
+	return file_atoll_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AddDiskRequest) GetPath() string {
@@ -1295,7 +1372,7 @@ type GetConfigRequest struct {
 
 func (x *GetConfigRequest) Reset() {
 	*x = GetConfigRequest{}
-	mi := &file_atoll_proto_msgTypes[13]
+	mi := &file_atoll_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1307,7 +1384,7 @@ func (x *GetConfigRequest) String() string {
 func (*GetConfigRequest) ProtoMessage() {}
 
 func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[13]
+	mi := &file_atoll_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1320,7 +1397,7 @@ func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{13}
+	return file_atoll_proto_rawDescGZIP(), []int{14}
 }
 
 type GetConfigResponse struct {
@@ -1332,7 +1409,7 @@ type GetConfigResponse struct {
 
 func (x *GetConfigResponse) Reset() {
 	*x = GetConfigResponse{}
-	mi := &file_atoll_proto_msgTypes[14]
+	mi := &file_atoll_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1344,7 +1421,7 @@ func (x *GetConfigResponse) String() string {
 func (*GetConfigResponse) ProtoMessage() {}
 
 func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[14]
+	mi := &file_atoll_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1357,7 +1434,7 @@ func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{14}
+	return file_atoll_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetConfigResponse) GetSettings() []*Setting {
@@ -1378,7 +1455,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_atoll_proto_msgTypes[15]
+	mi := &file_atoll_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1467,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[15]
+	mi := &file_atoll_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1480,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{15}
+	return file_atoll_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Setting) GetKey() string {
@@ -1435,7 +1512,7 @@ type DiagnoseRequest struct {
 
 func (x *DiagnoseRequest) Reset() {
 	*x = DiagnoseRequest{}
-	mi := &file_atoll_proto_msgTypes[16]
+	mi := &file_atoll_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1447,7 +1524,7 @@ func (x *DiagnoseRequest) String() string {
 func (*DiagnoseRequest) ProtoMessage() {}
 
 func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[16]
+	mi := &file_atoll_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1460,7 +1537,7 @@ func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseRequest.ProtoReflect.Descriptor instead.
 func (*DiagnoseRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{16}
+	return file_atoll_proto_rawDescGZIP(), []int{17}
 }
 
 type DiagnoseResponse struct {
@@ -1472,7 +1549,7 @@ type DiagnoseResponse struct {
 
 func (x *DiagnoseResponse) Reset() {
 	*x = DiagnoseResponse{}
-	mi := &file_atoll_proto_msgTypes[17]
+	mi := &file_atoll_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1484,7 +1561,7 @@ func (x *DiagnoseResponse) String() string {
 func (*DiagnoseResponse) ProtoMessage() {}
 
 func (x *DiagnoseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[17]
+	mi := &file_atoll_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1497,7 +1574,7 @@ func (x *DiagnoseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseResponse.ProtoReflect.Descriptor instead.
 func (*DiagnoseResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{17}
+	return file_atoll_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DiagnoseResponse) GetFindings() []*Finding {
@@ -1519,7 +1596,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_atoll_proto_msgTypes[18]
+	mi := &file_atoll_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1531,7 +1608,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[18]
+	mi := &file_atoll_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1544,7 +1621,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{18}
+	return file_atoll_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Finding) GetLevel() string {
@@ -1584,7 +1661,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_atoll_proto_msgTypes[19]
+	mi := &file_atoll_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1673,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[19]
+	mi := &file_atoll_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1686,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{19}
+	return file_atoll_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *CreateTokenRequest) GetTtl() *durationpb.Duration {
@@ -1629,7 +1706,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_atoll_proto_msgTypes[20]
+	mi := &file_atoll_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1641,7 +1718,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[20]
+	mi := &file_atoll_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1654,7 +1731,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{20}
+	return file_atoll_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *CreateTokenResponse) GetToken() string {
@@ -1685,7 +1762,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_atoll_proto_msgTypes[21]
+	mi := &file_atoll_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1697,7 +1774,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[21]
+	mi := &file_atoll_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1710,7 +1787,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{21}
+	return file_atoll_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *JoinRequest) GetToken() string {
@@ -1770,7 +1847,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_atoll_proto_msgTypes[22]
+	mi := &file_atoll_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1782,7 +1859,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[22]
+	mi := &file_atoll_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1795,7 +1872,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{22}
+	return file_atoll_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *JoinResponse) GetCertificate() []byte {
@@ -1855,7 +1932,7 @@ type ListControllersRequest struct {
 
 func (x *ListControllersRequest) Reset() {
 	*x = ListControllersRequest{}
-	mi := &file_atoll_proto_msgTypes[23]
+	mi := &file_atoll_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1867,7 +1944,7 @@ func (x *ListControllersRequest) String() string {
 func (*ListControllersRequest) ProtoMessage() {}
 
 func (x *ListControllersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[23]
+	mi := &file_atoll_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1880,7 +1957,7 @@ func (x *ListControllersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListControllersRequest.ProtoReflect.Descriptor instead.
 func (*ListControllersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{23}
+	return file_atoll_proto_rawDescGZIP(), []int{24}
 }
 
 type ListControllersResponse struct {
@@ -1892,7 +1969,7 @@ type ListControllersResponse struct {
 
 func (x *ListControllersResponse) Reset() {
 	*x = ListControllersResponse{}
-	mi := &file_atoll_proto_msgTypes[24]
+	mi := &file_atoll_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1904,7 +1981,7 @@ func (x *ListControllersResponse) String() string {
 func (*ListControllersResponse) ProtoMessage() {}
 
 func (x *ListControllersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[24]
+	mi := &file_atoll_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1917,7 +1994,7 @@ func (x *ListControllersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListControllersResponse.ProtoReflect.Descriptor instead.
 func (*ListControllersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{24}
+	return file_atoll_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListControllersResponse) GetControllers() []*Controller {
@@ -1942,7 +2019,7 @@ type Controller struct {
 
 func (x *Controller) Reset() {
 	*x = Controller{}
-	mi := &file_atoll_proto_msgTypes[25]
+	mi := &file_atoll_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1954,7 +2031,7 @@ func (x *Controller) String() string {
 func (*Controller) ProtoMessage() {}
 
 func (x *Controller) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[25]
+	mi := &file_atoll_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1967,7 +2044,7 @@ func (x *Controller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Controller.ProtoReflect.Descriptor instead.
 func (*Controller) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{25}
+	return file_atoll_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Controller) GetId() string {
@@ -2029,7 +2106,7 @@ type AddControllerRequest struct {
 
 func (x *AddControllerRequest) Reset() {
 	*x = AddControllerRequest{}
-	mi := &file_atoll_proto_msgTypes[26]
+	mi := &file_atoll_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2041,7 +2118,7 @@ func (x *AddControllerRequest) String() string {
 func (*AddControllerRequest) ProtoMessage() {}
 
 func (x *AddControllerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[26]
+	mi := &file_atoll_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2054,7 +2131,7 @@ func (x *AddControllerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddControllerRequest.ProtoReflect.Descriptor instead.
 func (*AddControllerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{26}
+	return file_atoll_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AddControllerRequest) GetServer() string {
@@ -2080,7 +2157,7 @@ type RemoveControllerRequest struct {
 
 func (x *RemoveControllerRequest) Reset() {
 	*x = RemoveControllerRequest{}
-	mi := &file_atoll_proto_msgTypes[27]
+	mi := &file_atoll_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2092,7 +2169,7 @@ func (x *RemoveControllerRequest) String() string {
 func (*RemoveControllerRequest) ProtoMessage() {}
 
 func (x *RemoveControllerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[27]
+	mi := &file_atoll_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2105,7 +2182,7 @@ func (x *RemoveControllerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveControllerRequest.ProtoReflect.Descriptor instead.
 func (*RemoveControllerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{27}
+	return file_atoll_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RemoveControllerRequest) GetServer() string {
@@ -2125,7 +2202,7 @@ type TakeOfficeRequest struct {
 
 func (x *TakeOfficeRequest) Reset() {
 	*x = TakeOfficeRequest{}
-	mi := &file_atoll_proto_msgTypes[28]
+	mi := &file_atoll_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2137,7 +2214,7 @@ func (x *TakeOfficeRequest) String() string {
 func (*TakeOfficeRequest) ProtoMessage() {}
 
 func (x *TakeOfficeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[28]
+	mi := &file_atoll_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2150,7 +2227,7 @@ func (x *TakeOfficeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOfficeRequest.ProtoReflect.Descriptor instead.
 func (*TakeOfficeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{28}
+	return file_atoll_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TakeOfficeRequest) GetCa() []byte {
@@ -2175,7 +2252,7 @@ type TakeOfficeResponse struct {
 
 func (x *TakeOfficeResponse) Reset() {
 	*x = TakeOfficeResponse{}
-	mi := &file_atoll_proto_msgTypes[29]
+	mi := &file_atoll_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2187,7 +2264,7 @@ func (x *TakeOfficeResponse) String() string {
 func (*TakeOfficeResponse) ProtoMessage() {}
 
 func (x *TakeOfficeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[29]
+	mi := &file_atoll_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2200,7 +2277,7 @@ func (x *TakeOfficeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOfficeResponse.ProtoReflect.Descriptor instead.
 func (*TakeOfficeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{29}
+	return file_atoll_proto_rawDescGZIP(), []int{30}
 }
 
 type LeaveOfficeRequest struct {
@@ -2211,7 +2288,7 @@ type LeaveOfficeRequest struct {
 
 func (x *LeaveOfficeRequest) Reset() {
 	*x = LeaveOfficeRequest{}
-	mi := &file_atoll_proto_msgTypes[30]
+	mi := &file_atoll_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2223,7 +2300,7 @@ func (x *LeaveOfficeRequest) String() string {
 func (*LeaveOfficeRequest) ProtoMessage() {}
 
 func (x *LeaveOfficeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[30]
+	mi := &file_atoll_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2236,7 +2313,7 @@ func (x *LeaveOfficeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveOfficeRequest.ProtoReflect.Descriptor instead.
 func (*LeaveOfficeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{30}
+	return file_atoll_proto_rawDescGZIP(), []int{31}
 }
 
 type LeaveOfficeResponse struct {
@@ -2247,7 +2324,7 @@ type LeaveOfficeResponse struct {
 
 func (x *LeaveOfficeResponse) Reset() {
 	*x = LeaveOfficeResponse{}
-	mi := &file_atoll_proto_msgTypes[31]
+	mi := &file_atoll_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2259,7 +2336,7 @@ func (x *LeaveOfficeResponse) String() string {
 func (*LeaveOfficeResponse) ProtoMessage() {}
 
 func (x *LeaveOfficeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[31]
+	mi := &file_atoll_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2272,7 +2349,7 @@ func (x *LeaveOfficeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveOfficeResponse.ProtoReflect.Descriptor instead.
 func (*LeaveOfficeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{31}
+	return file_atoll_proto_rawDescGZIP(), []int{32}
 }
 
 type RenewCertificateRequest struct {
@@ -2285,7 +2362,7 @@ type RenewCertificateRequest struct {
 
 func (x *RenewCertificateRequest) Reset() {
 	*x = RenewCertificateRequest{}
-	mi := &file_atoll_proto_msgTypes[32]
+	mi := &file_atoll_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2297,7 +2374,7 @@ func (x *RenewCertificateRequest) String() string {
 func (*RenewCertificateRequest) ProtoMessage() {}
 
 func (x *RenewCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[32]
+	mi := &file_atoll_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2310,7 +2387,7 @@ func (x *RenewCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RenewCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{32}
+	return file_atoll_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RenewCertificateRequest) GetCsr() []byte {
@@ -2337,7 +2414,7 @@ type RenewCertificateResponse struct {
 
 func (x *RenewCertificateResponse) Reset() {
 	*x = RenewCertificateResponse{}
-	mi := &file_atoll_proto_msgTypes[33]
+	mi := &file_atoll_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2349,7 +2426,7 @@ func (x *RenewCertificateResponse) String() string {
 func (*RenewCertificateResponse) ProtoMessage() {}
 
 func (x *RenewCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[33]
+	mi := &file_atoll_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2362,7 +2439,7 @@ func (x *RenewCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificateResponse.ProtoReflect.Descriptor instead.
 func (*RenewCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{33}
+	return file_atoll_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RenewCertificateResponse) GetCertificate() []byte {
@@ -2387,7 +2464,7 @@ type ListCertificatesRequest struct {
 
 func (x *ListCertificatesRequest) Reset() {
 	*x = ListCertificatesRequest{}
-	mi := &file_atoll_proto_msgTypes[34]
+	mi := &file_atoll_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2399,7 +2476,7 @@ func (x *ListCertificatesRequest) String() string {
 func (*ListCertificatesRequest) ProtoMessage() {}
 
 func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[34]
+	mi := &file_atoll_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2412,7 +2489,7 @@ func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesRequest.ProtoReflect.Descriptor instead.
 func (*ListCertificatesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{34}
+	return file_atoll_proto_rawDescGZIP(), []int{35}
 }
 
 type ListCertificatesResponse struct {
@@ -2425,7 +2502,7 @@ type ListCertificatesResponse struct {
 
 func (x *ListCertificatesResponse) Reset() {
 	*x = ListCertificatesResponse{}
-	mi := &file_atoll_proto_msgTypes[35]
+	mi := &file_atoll_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2437,7 +2514,7 @@ func (x *ListCertificatesResponse) String() string {
 func (*ListCertificatesResponse) ProtoMessage() {}
 
 func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[35]
+	mi := &file_atoll_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2450,7 +2527,7 @@ func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesResponse.ProtoReflect.Descriptor instead.
 func (*ListCertificatesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{35}
+	return file_atoll_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListCertificatesResponse) GetCertificates() []*Certificate {
@@ -2481,7 +2558,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_atoll_proto_msgTypes[36]
+	mi := &file_atoll_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2493,7 +2570,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[36]
+	mi := &file_atoll_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2506,7 +2583,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{36}
+	return file_atoll_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Authority) GetHash() string {
@@ -2561,7 +2638,7 @@ type ReplaceAuthorityRequest struct {
 
 func (x *ReplaceAuthorityRequest) Reset() {
 	*x = ReplaceAuthorityRequest{}
-	mi := &file_atoll_proto_msgTypes[37]
+	mi := &file_atoll_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2573,7 +2650,7 @@ func (x *ReplaceAuthorityRequest) String() string {
 func (*ReplaceAuthorityRequest) ProtoMessage() {}
 
 func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[37]
+	mi := &file_atoll_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2586,7 +2663,7 @@ func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{37}
+	return file_atoll_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ReplaceAuthorityRequest) GetAfter() *durationpb.Duration {
@@ -2612,7 +2689,7 @@ type ShareAuthorityRequest struct {
 
 func (x *ShareAuthorityRequest) Reset() {
 	*x = ShareAuthorityRequest{}
-	mi := &file_atoll_proto_msgTypes[38]
+	mi := &file_atoll_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2624,7 +2701,7 @@ func (x *ShareAuthorityRequest) String() string {
 func (*ShareAuthorityRequest) ProtoMessage() {}
 
 func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[38]
+	mi := &file_atoll_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2637,7 +2714,7 @@ func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ShareAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{38}
+	return file_atoll_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ShareAuthorityRequest) GetHash() string {
@@ -2657,7 +2734,7 @@ type ShareAuthorityResponse struct {
 
 func (x *ShareAuthorityResponse) Reset() {
 	*x = ShareAuthorityResponse{}
-	mi := &file_atoll_proto_msgTypes[39]
+	mi := &file_atoll_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2669,7 +2746,7 @@ func (x *ShareAuthorityResponse) String() string {
 func (*ShareAuthorityResponse) ProtoMessage() {}
 
 func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[39]
+	mi := &file_atoll_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2682,7 +2759,7 @@ func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareAuthorityResponse.ProtoReflect.Descriptor instead.
 func (*ShareAuthorityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{39}
+	return file_atoll_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ShareAuthorityResponse) GetCa() []byte {
@@ -2713,7 +2790,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2725,7 +2802,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2738,7 +2815,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{40}
+	return file_atoll_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Certificate) GetServer() string {
@@ -2793,7 +2870,7 @@ type RevokeCertificateRequest struct {
 
 func (x *RevokeCertificateRequest) Reset() {
 	*x = RevokeCertificateRequest{}
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2805,7 +2882,7 @@ func (x *RevokeCertificateRequest) String() string {
 func (*RevokeCertificateRequest) ProtoMessage() {}
 
 func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2818,7 +2895,7 @@ func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RevokeCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{41}
+	return file_atoll_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RevokeCertificateRequest) GetServer() string {
@@ -2843,7 +2920,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2855,7 +2932,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2868,7 +2945,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{42}
+	return file_atoll_proto_rawDescGZIP(), []int{43}
 }
 
 type ListTokensResponse struct {
@@ -2880,7 +2957,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2892,7 +2969,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2905,7 +2982,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{43}
+	return file_atoll_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListTokensResponse) GetTokens() []*Token {
@@ -2926,7 +3003,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2938,7 +3015,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2951,7 +3028,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{44}
+	return file_atoll_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Token) GetId() string {
@@ -2984,7 +3061,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2996,7 +3073,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3009,7 +3086,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{45}
+	return file_atoll_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RevokeTokenRequest) GetId() string {
@@ -3027,7 +3104,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3039,7 +3116,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3052,7 +3129,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{46}
+	return file_atoll_proto_rawDescGZIP(), []int{47}
 }
 
 type BackupClusterRequest struct {
@@ -3063,7 +3140,7 @@ type BackupClusterRequest struct {
 
 func (x *BackupClusterRequest) Reset() {
 	*x = BackupClusterRequest{}
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3075,7 +3152,7 @@ func (x *BackupClusterRequest) String() string {
 func (*BackupClusterRequest) ProtoMessage() {}
 
 func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3088,7 +3165,7 @@ func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterRequest.ProtoReflect.Descriptor instead.
 func (*BackupClusterRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{47}
+	return file_atoll_proto_rawDescGZIP(), []int{48}
 }
 
 type BackupClusterResponse struct {
@@ -3100,7 +3177,7 @@ type BackupClusterResponse struct {
 
 func (x *BackupClusterResponse) Reset() {
 	*x = BackupClusterResponse{}
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3112,7 +3189,7 @@ func (x *BackupClusterResponse) String() string {
 func (*BackupClusterResponse) ProtoMessage() {}
 
 func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3125,7 +3202,7 @@ func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterResponse.ProtoReflect.Descriptor instead.
 func (*BackupClusterResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{48}
+	return file_atoll_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *BackupClusterResponse) GetData() []byte {
@@ -3151,7 +3228,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3163,7 +3240,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3176,7 +3253,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{49}
+	return file_atoll_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Event) GetId() string {
@@ -3249,7 +3326,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3261,7 +3338,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3274,7 +3351,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{50}
+	return file_atoll_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListEventsRequest) GetSince() *timestamppb.Timestamp {
@@ -3327,7 +3404,7 @@ type GetLoadRequest struct {
 
 func (x *GetLoadRequest) Reset() {
 	*x = GetLoadRequest{}
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3339,7 +3416,7 @@ func (x *GetLoadRequest) String() string {
 func (*GetLoadRequest) ProtoMessage() {}
 
 func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3352,7 +3429,7 @@ func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadRequest.ProtoReflect.Descriptor instead.
 func (*GetLoadRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{51}
+	return file_atoll_proto_rawDescGZIP(), []int{52}
 }
 
 // Counters only rise; whoever asks twice gets rates.
@@ -3367,7 +3444,7 @@ type GetLoadResponse struct {
 
 func (x *GetLoadResponse) Reset() {
 	*x = GetLoadResponse{}
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3379,7 +3456,7 @@ func (x *GetLoadResponse) String() string {
 func (*GetLoadResponse) ProtoMessage() {}
 
 func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3392,7 +3469,7 @@ func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadResponse.ProtoReflect.Descriptor instead.
 func (*GetLoadResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{52}
+	return file_atoll_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *GetLoadResponse) GetTime() *timestamppb.Timestamp {
@@ -3434,7 +3511,7 @@ type MediumLoad struct {
 
 func (x *MediumLoad) Reset() {
 	*x = MediumLoad{}
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3446,7 +3523,7 @@ func (x *MediumLoad) String() string {
 func (*MediumLoad) ProtoMessage() {}
 
 func (x *MediumLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3459,7 +3536,7 @@ func (x *MediumLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MediumLoad.ProtoReflect.Descriptor instead.
 func (*MediumLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{53}
+	return file_atoll_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *MediumLoad) GetName() string {
@@ -3543,7 +3620,7 @@ type OperationLoad struct {
 
 func (x *OperationLoad) Reset() {
 	*x = OperationLoad{}
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3555,7 +3632,7 @@ func (x *OperationLoad) String() string {
 func (*OperationLoad) ProtoMessage() {}
 
 func (x *OperationLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3568,7 +3645,7 @@ func (x *OperationLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationLoad.ProtoReflect.Descriptor instead.
 func (*OperationLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{54}
+	return file_atoll_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *OperationLoad) GetName() string {
@@ -3608,7 +3685,7 @@ type NodeLoad struct {
 
 func (x *NodeLoad) Reset() {
 	*x = NodeLoad{}
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3620,7 +3697,7 @@ func (x *NodeLoad) String() string {
 func (*NodeLoad) ProtoMessage() {}
 
 func (x *NodeLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3633,7 +3710,7 @@ func (x *NodeLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
 func (*NodeLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{55}
+	return file_atoll_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *NodeLoad) GetId() uint32 {
@@ -3739,7 +3816,7 @@ type Volume struct {
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3751,7 +3828,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3764,7 +3841,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{56}
+	return file_atoll_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Volume) GetId() string {
@@ -4025,7 +4102,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4037,7 +4114,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4050,7 +4127,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{57}
+	return file_atoll_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Attachment) GetId() string {
@@ -4102,7 +4179,7 @@ type AttachVolumeRequest struct {
 
 func (x *AttachVolumeRequest) Reset() {
 	*x = AttachVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4114,7 +4191,7 @@ func (x *AttachVolumeRequest) String() string {
 func (*AttachVolumeRequest) ProtoMessage() {}
 
 func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4127,7 +4204,7 @@ func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachVolumeRequest.ProtoReflect.Descriptor instead.
 func (*AttachVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{58}
+	return file_atoll_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AttachVolumeRequest) GetName() string {
@@ -4181,7 +4258,7 @@ type AttachVolumeResponse struct {
 
 func (x *AttachVolumeResponse) Reset() {
 	*x = AttachVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4193,7 +4270,7 @@ func (x *AttachVolumeResponse) String() string {
 func (*AttachVolumeResponse) ProtoMessage() {}
 
 func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4206,7 +4283,7 @@ func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachVolumeResponse.ProtoReflect.Descriptor instead.
 func (*AttachVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{59}
+	return file_atoll_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AttachVolumeResponse) GetFenced() []*Attachment {
@@ -4226,7 +4303,7 @@ type FenceVolumeRequest struct {
 
 func (x *FenceVolumeRequest) Reset() {
 	*x = FenceVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4238,7 +4315,7 @@ func (x *FenceVolumeRequest) String() string {
 func (*FenceVolumeRequest) ProtoMessage() {}
 
 func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4251,7 +4328,7 @@ func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FenceVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{60}
+	return file_atoll_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *FenceVolumeRequest) GetName() string {
@@ -4277,7 +4354,7 @@ type FenceVolumeResponse struct {
 
 func (x *FenceVolumeResponse) Reset() {
 	*x = FenceVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4289,7 +4366,7 @@ func (x *FenceVolumeResponse) String() string {
 func (*FenceVolumeResponse) ProtoMessage() {}
 
 func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4302,7 +4379,7 @@ func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FenceVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{61}
+	return file_atoll_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *FenceVolumeResponse) GetFenced() []*Attachment {
@@ -4331,7 +4408,7 @@ type CreateVolumeRequest struct {
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4343,7 +4420,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4356,7 +4433,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{62}
+	return file_atoll_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *CreateVolumeRequest) GetName() string {
@@ -4446,7 +4523,7 @@ type SetRedundancyRequest struct {
 
 func (x *SetRedundancyRequest) Reset() {
 	*x = SetRedundancyRequest{}
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4458,7 +4535,7 @@ func (x *SetRedundancyRequest) String() string {
 func (*SetRedundancyRequest) ProtoMessage() {}
 
 func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4471,7 +4548,7 @@ func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRedundancyRequest.ProtoReflect.Descriptor instead.
 func (*SetRedundancyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{63}
+	return file_atoll_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SetRedundancyRequest) GetName() string {
@@ -4497,7 +4574,7 @@ type RecoverVolumeRequest struct {
 
 func (x *RecoverVolumeRequest) Reset() {
 	*x = RecoverVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4509,7 +4586,7 @@ func (x *RecoverVolumeRequest) String() string {
 func (*RecoverVolumeRequest) ProtoMessage() {}
 
 func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4522,7 +4599,7 @@ func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RecoverVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{64}
+	return file_atoll_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RecoverVolumeRequest) GetName() string {
@@ -4543,7 +4620,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4555,7 +4632,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4568,7 +4645,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{65}
+	return file_atoll_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *MoveVolumeRequest) GetName() string {
@@ -4603,7 +4680,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4615,7 +4692,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4628,7 +4705,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{66}
+	return file_atoll_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListVolumesRequest) GetAfter() string {
@@ -4662,7 +4739,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4674,7 +4751,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4687,7 +4764,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{67}
+	return file_atoll_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -4714,7 +4791,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4726,7 +4803,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4739,7 +4816,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{68}
+	return file_atoll_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -4767,7 +4844,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4779,7 +4856,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4792,7 +4869,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{69}
+	return file_atoll_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -4827,7 +4904,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4839,7 +4916,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4852,7 +4929,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{70}
+	return file_atoll_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -4887,7 +4964,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4899,7 +4976,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4912,7 +4989,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{71}
+	return file_atoll_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -4947,7 +5024,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4959,7 +5036,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4972,7 +5049,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{72}
+	return file_atoll_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -5011,7 +5088,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5023,7 +5100,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5036,7 +5113,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{73}
+	return file_atoll_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -5114,7 +5191,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5126,7 +5203,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5139,7 +5216,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{74}
+	return file_atoll_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -5281,7 +5358,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5293,7 +5370,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5306,7 +5383,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{75}
+	return file_atoll_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -5353,7 +5430,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5365,7 +5442,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5378,7 +5455,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{76}
+	return file_atoll_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -5398,7 +5475,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5410,7 +5487,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5423,7 +5500,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{77}
+	return file_atoll_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -5448,7 +5525,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5460,7 +5537,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5473,7 +5550,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{78}
+	return file_atoll_proto_rawDescGZIP(), []int{79}
 }
 
 type SettleGroupRequest struct {
@@ -5486,7 +5563,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5498,7 +5575,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5511,7 +5588,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{79}
+	return file_atoll_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -5539,7 +5616,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5551,7 +5628,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5564,7 +5641,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{80}
+	return file_atoll_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -5600,7 +5677,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5612,7 +5689,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5625,7 +5702,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{81}
+	return file_atoll_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -5668,7 +5745,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5680,7 +5757,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5693,7 +5770,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{82}
+	return file_atoll_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -5735,7 +5812,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5747,7 +5824,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5760,7 +5837,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{83}
+	return file_atoll_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -5794,7 +5871,7 @@ type DeleteVersionResponse struct {
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5806,7 +5883,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5819,7 +5896,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{84}
+	return file_atoll_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -5845,7 +5922,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5857,7 +5934,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5870,7 +5947,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{85}
+	return file_atoll_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -5890,7 +5967,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5902,7 +5979,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5915,7 +5992,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{86}
+	return file_atoll_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -5942,7 +6019,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5954,7 +6031,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5967,7 +6044,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{87}
+	return file_atoll_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -5998,7 +6075,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6010,7 +6087,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6023,7 +6100,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{88}
+	return file_atoll_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -6077,7 +6154,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6089,7 +6166,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6102,7 +6179,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{89}
+	return file_atoll_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -6122,7 +6199,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6134,7 +6211,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6147,7 +6224,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{90}
+	return file_atoll_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -6173,7 +6250,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6185,7 +6262,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6198,7 +6275,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{91}
+	return file_atoll_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -6221,7 +6298,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6233,7 +6310,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6246,7 +6323,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{92}
+	return file_atoll_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Child) GetName() string {
@@ -6297,7 +6374,7 @@ type DiffRequest struct {
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6309,7 +6386,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6322,7 +6399,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{93}
+	return file_atoll_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -6371,7 +6448,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6383,7 +6460,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6396,7 +6473,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{94}
+	return file_atoll_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -6431,7 +6508,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6443,7 +6520,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6456,7 +6533,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{95}
+	return file_atoll_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -6491,7 +6568,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6503,7 +6580,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6516,7 +6593,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{96}
+	return file_atoll_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -6550,7 +6627,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6562,7 +6639,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6575,7 +6652,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{97}
+	return file_atoll_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -6601,7 +6678,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6613,7 +6690,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6626,7 +6703,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{98}
+	return file_atoll_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -6649,7 +6726,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6661,7 +6738,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6674,7 +6751,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{99}
+	return file_atoll_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -6723,7 +6800,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6735,7 +6812,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6748,7 +6825,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{100}
+	return file_atoll_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -6786,7 +6863,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6798,7 +6875,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6811,7 +6888,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{101}
+	return file_atoll_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -6866,7 +6943,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6878,7 +6955,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6891,7 +6968,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{102}
+	return file_atoll_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -6916,7 +6993,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6928,7 +7005,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6941,7 +7018,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{103}
+	return file_atoll_proto_rawDescGZIP(), []int{104}
 }
 
 type KeepImportRequest struct {
@@ -6954,7 +7031,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6966,7 +7043,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6979,7 +7056,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -7004,7 +7081,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7016,7 +7093,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7029,7 +7106,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 type Entry struct {
@@ -7050,7 +7127,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7062,7 +7139,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7075,7 +7152,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Entry) GetPath() string {
@@ -7159,7 +7236,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7171,7 +7248,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7184,7 +7261,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -7217,7 +7294,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7229,7 +7306,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7242,7 +7319,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -7260,7 +7337,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7272,7 +7349,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7285,7 +7362,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 type ListDirectoryRequest struct {
@@ -7299,7 +7376,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7311,7 +7388,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7324,7 +7401,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -7358,7 +7435,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7370,7 +7447,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7383,7 +7460,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -7410,7 +7487,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7422,7 +7499,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7435,7 +7512,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -7464,7 +7541,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7476,7 +7553,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7489,7 +7566,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -7530,7 +7607,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7542,7 +7619,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7555,7 +7632,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -7582,7 +7659,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7594,7 +7671,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7607,7 +7684,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -7639,7 +7716,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7651,7 +7728,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7664,7 +7741,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -7720,7 +7797,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7732,7 +7809,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7745,7 +7822,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -7780,7 +7857,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7792,7 +7869,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7805,7 +7882,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -7839,7 +7916,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7851,7 +7928,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7864,7 +7941,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -7891,7 +7968,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7903,7 +7980,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7916,7 +7993,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -7952,7 +8029,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7964,7 +8041,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7977,7 +8054,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -8068,7 +8145,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8080,7 +8157,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8093,7 +8170,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -8127,7 +8204,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8139,7 +8216,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8152,7 +8229,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -8179,7 +8256,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8191,7 +8268,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8204,7 +8281,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -8233,7 +8310,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8245,7 +8322,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8258,7 +8335,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -8300,7 +8377,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8312,7 +8389,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8325,7 +8402,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -8359,7 +8436,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8371,7 +8448,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8384,7 +8461,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -8416,7 +8493,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8428,7 +8505,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8441,7 +8518,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *User) GetName() string {
@@ -8505,7 +8582,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8517,7 +8594,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8530,7 +8607,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -8569,7 +8646,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8581,7 +8658,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8594,7 +8671,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 type ListUsersResponse struct {
@@ -8606,7 +8683,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8618,7 +8695,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8631,7 +8708,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -8653,7 +8730,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8665,7 +8742,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8678,7 +8755,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -8719,7 +8796,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8731,7 +8808,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8744,7 +8821,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -8771,7 +8848,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8783,7 +8860,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8796,7 +8873,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -8825,7 +8902,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8837,7 +8914,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8850,7 +8927,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -8890,7 +8967,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8902,7 +8979,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8915,7 +8992,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -8933,7 +9010,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8945,7 +9022,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8958,7 +9035,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 type Task struct {
@@ -8980,7 +9057,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8992,7 +9069,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9005,7 +9082,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *Task) GetId() string {
@@ -9094,7 +9171,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9106,7 +9183,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9119,7 +9196,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -9138,7 +9215,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9150,7 +9227,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9163,7 +9240,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -9182,7 +9259,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9194,7 +9271,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9207,7 +9284,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -9226,7 +9303,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9238,7 +9315,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9251,7 +9328,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -9277,7 +9354,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9289,7 +9366,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9302,7 +9379,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *MountRequest) GetName() string {
@@ -9360,7 +9437,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9372,7 +9449,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9385,7 +9462,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *MountInfo) GetName() string {
@@ -9433,7 +9510,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9445,7 +9522,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9458,7 +9535,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -9483,7 +9560,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9495,7 +9572,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9508,7 +9585,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 type ListMountsRequest struct {
@@ -9519,7 +9596,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9531,7 +9608,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9544,7 +9621,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{147}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 type ListMountsResponse struct {
@@ -9556,7 +9633,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9568,7 +9645,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9581,7 +9658,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -9589,6 +9666,1445 @@ func (x *ListMountsResponse) GetMounts() []*MountInfo {
 		return x.Mounts
 	}
 	return nil
+}
+
+type GetHistoryRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Range         *durationpb.Duration   `protobuf:"bytes,1,opt,name=range,proto3" json:"range,omitempty"` // back from now; default 1 h, at most 24 h
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetHistoryRequest) Reset() {
+	*x = GetHistoryRequest{}
+	mi := &file_atoll_proto_msgTypes[150]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetHistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetHistoryRequest) ProtoMessage() {}
+
+func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[150]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
+func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{150}
+}
+
+func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
+	if x != nil {
+		return x.Range
+	}
+	return nil
+}
+
+type GetHistoryResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	To            *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	Step          *durationpb.Duration   `protobuf:"bytes,3,opt,name=step,proto3" json:"step,omitempty"`     // 10 s, or a multiple that gives about 360 points
+	Points        []*HistoryPoint        `protobuf:"bytes,4,rep,name=points,proto3" json:"points,omitempty"` // oldest first; none for times that no server recorded
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetHistoryResponse) Reset() {
+	*x = GetHistoryResponse{}
+	mi := &file_atoll_proto_msgTypes[151]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetHistoryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetHistoryResponse) ProtoMessage() {}
+
+func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[151]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
+func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{151}
+}
+
+func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *GetHistoryResponse) GetTo() *timestamppb.Timestamp {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
+func (x *GetHistoryResponse) GetStep() *durationpb.Duration {
+	if x != nil {
+		return x.Step
+	}
+	return nil
+}
+
+func (x *GetHistoryResponse) GetPoints() []*HistoryPoint {
+	if x != nil {
+		return x.Points
+	}
+	return nil
+}
+
+type HistoryPoint struct {
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	Time                *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`                             // its beginning
+	Seconds             float64                `protobuf:"fixed64,2,opt,name=seconds,proto3" json:"seconds,omitempty"`                     // of the step that were recorded; counts divided by it are rates
+	ReadBytes           int64                  `protobuf:"varint,3,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"` // of all media, before replication
+	WrittenBytes        int64                  `protobuf:"varint,4,opt,name=written_bytes,json=writtenBytes,proto3" json:"written_bytes,omitempty"`
+	Reads               *HistoryOperations     `protobuf:"bytes,5,opt,name=reads,proto3" json:"reads,omitempty"` // of volumes
+	Writes              *HistoryOperations     `protobuf:"bytes,6,opt,name=writes,proto3" json:"writes,omitempty"`
+	Flushes             *HistoryOperations     `protobuf:"bytes,7,opt,name=flushes,proto3" json:"flushes,omitempty"`
+	Files               *HistoryOperations     `protobuf:"bytes,8,opt,name=files,proto3" json:"files,omitempty"`                                          // operations on files
+	Commands            *HistoryOperations     `protobuf:"bytes,9,opt,name=commands,proto3" json:"commands,omitempty"`                                    // of Redis; their time is without the wait for durability
+	RawTotalBytes       int64                  `protobuf:"varint,10,opt,name=raw_total_bytes,json=rawTotalBytes,proto3" json:"raw_total_bytes,omitempty"` // at its end, as in GetStatus
+	RawUsedBytes        int64                  `protobuf:"varint,11,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`
+	RawReclaimableBytes int64                  `protobuf:"varint,12,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
+}
+
+func (x *HistoryPoint) Reset() {
+	*x = HistoryPoint{}
+	mi := &file_atoll_proto_msgTypes[152]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryPoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryPoint) ProtoMessage() {}
+
+func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[152]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
+func (*HistoryPoint) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{152}
+}
+
+func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *HistoryPoint) GetSeconds() float64 {
+	if x != nil {
+		return x.Seconds
+	}
+	return 0
+}
+
+func (x *HistoryPoint) GetReadBytes() int64 {
+	if x != nil {
+		return x.ReadBytes
+	}
+	return 0
+}
+
+func (x *HistoryPoint) GetWrittenBytes() int64 {
+	if x != nil {
+		return x.WrittenBytes
+	}
+	return 0
+}
+
+func (x *HistoryPoint) GetReads() *HistoryOperations {
+	if x != nil {
+		return x.Reads
+	}
+	return nil
+}
+
+func (x *HistoryPoint) GetWrites() *HistoryOperations {
+	if x != nil {
+		return x.Writes
+	}
+	return nil
+}
+
+func (x *HistoryPoint) GetFlushes() *HistoryOperations {
+	if x != nil {
+		return x.Flushes
+	}
+	return nil
+}
+
+func (x *HistoryPoint) GetFiles() *HistoryOperations {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+func (x *HistoryPoint) GetCommands() *HistoryOperations {
+	if x != nil {
+		return x.Commands
+	}
+	return nil
+}
+
+func (x *HistoryPoint) GetRawTotalBytes() int64 {
+	if x != nil {
+		return x.RawTotalBytes
+	}
+	return 0
+}
+
+func (x *HistoryPoint) GetRawUsedBytes() int64 {
+	if x != nil {
+		return x.RawUsedBytes
+	}
+	return 0
+}
+
+func (x *HistoryPoint) GetRawReclaimableBytes() int64 {
+	if x != nil {
+		return x.RawReclaimableBytes
+	}
+	return 0
+}
+
+type HistoryOperations struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         int64                  `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	Seconds       float64                `protobuf:"fixed64,2,opt,name=seconds,proto3" json:"seconds,omitempty"` // that they took together
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryOperations) Reset() {
+	*x = HistoryOperations{}
+	mi := &file_atoll_proto_msgTypes[153]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryOperations) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryOperations) ProtoMessage() {}
+
+func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[153]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
+func (*HistoryOperations) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{153}
+}
+
+func (x *HistoryOperations) GetCount() int64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *HistoryOperations) GetSeconds() float64 {
+	if x != nil {
+		return x.Seconds
+	}
+	return 0
+}
+
+type GetHistorySamplesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetHistorySamplesRequest) Reset() {
+	*x = GetHistorySamplesRequest{}
+	mi := &file_atoll_proto_msgTypes[154]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetHistorySamplesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetHistorySamplesRequest) ProtoMessage() {}
+
+func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[154]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
+func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{154}
+}
+
+func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+type GetHistorySamplesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Samples       []byte                 `protobuf:"bytes,1,opt,name=samples,proto3" json:"samples,omitempty"` // in the format of the history file
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetHistorySamplesResponse) Reset() {
+	*x = GetHistorySamplesResponse{}
+	mi := &file_atoll_proto_msgTypes[155]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetHistorySamplesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetHistorySamplesResponse) ProtoMessage() {}
+
+func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[155]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
+func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{155}
+}
+
+func (x *GetHistorySamplesResponse) GetSamples() []byte {
+	if x != nil {
+		return x.Samples
+	}
+	return nil
+}
+
+type GetCapacityRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetCapacityRequest) Reset() {
+	*x = GetCapacityRequest{}
+	mi := &file_atoll_proto_msgTypes[156]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetCapacityRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetCapacityRequest) ProtoMessage() {}
+
+func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[156]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
+func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{156}
+}
+
+// Bytes are raw, with all replicas. The five parts add up to the total.
+type GetCapacityResponse struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	TotalBytes       int64                  `protobuf:"varint,1,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	UsedBytes        int64                  `protobuf:"varint,2,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`                      // working states, with the trash
+	VersionBytes     int64                  `protobuf:"varint,3,opt,name=version_bytes,json=versionBytes,proto3" json:"version_bytes,omitempty"`             // held only by versions; an estimate
+	ReclaimableBytes int64                  `protobuf:"varint,4,opt,name=reclaimable_bytes,json=reclaimableBytes,proto3" json:"reclaimable_bytes,omitempty"` // deleted or overwritten; comes back when it is needed
+	ReservedBytes    int64                  `protobuf:"varint,5,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`          // set aside for repair, compaction and open segments
+	FreeBytes        int64                  `protobuf:"varint,6,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	DefaultReplicas  int32                  `protobuf:"varint,7,opt,name=default_replicas,json=defaultReplicas,proto3" json:"default_replicas,omitempty"`
+	Stale            bool                   `protobuf:"varint,8,opt,name=stale,proto3" json:"stale,omitempty"` // the catalog does not answer: version_bytes is as last known, or 0
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *GetCapacityResponse) Reset() {
+	*x = GetCapacityResponse{}
+	mi := &file_atoll_proto_msgTypes[157]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetCapacityResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetCapacityResponse) ProtoMessage() {}
+
+func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[157]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
+func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{157}
+}
+
+func (x *GetCapacityResponse) GetTotalBytes() int64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+func (x *GetCapacityResponse) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *GetCapacityResponse) GetVersionBytes() int64 {
+	if x != nil {
+		return x.VersionBytes
+	}
+	return 0
+}
+
+func (x *GetCapacityResponse) GetReclaimableBytes() int64 {
+	if x != nil {
+		return x.ReclaimableBytes
+	}
+	return 0
+}
+
+func (x *GetCapacityResponse) GetReservedBytes() int64 {
+	if x != nil {
+		return x.ReservedBytes
+	}
+	return 0
+}
+
+func (x *GetCapacityResponse) GetFreeBytes() int64 {
+	if x != nil {
+		return x.FreeBytes
+	}
+	return 0
+}
+
+func (x *GetCapacityResponse) GetDefaultReplicas() int32 {
+	if x != nil {
+		return x.DefaultReplicas
+	}
+	return 0
+}
+
+func (x *GetCapacityResponse) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
+}
+
+type GetMediumHealthRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetMediumHealthRequest) Reset() {
+	*x = GetMediumHealthRequest{}
+	mi := &file_atoll_proto_msgTypes[158]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetMediumHealthRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetMediumHealthRequest) ProtoMessage() {}
+
+func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[158]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
+func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{158}
+}
+
+func (x *GetMediumHealthRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type GetMediumHealthResponse struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Health     string                 `protobuf:"bytes,1,opt,name=health,proto3" json:"health,omitempty"` // healthy, degraded or critical
+	Problems   []*Problem             `protobuf:"bytes,2,rep,name=problems,proto3" json:"problems,omitempty"`
+	Redundancy string                 `protobuf:"bytes,3,opt,name=redundancy,proto3" json:"redundancy,omitempty"` // that it is to have
+	Server     string                 `protobuf:"bytes,4,opt,name=server,proto3" json:"server,omitempty"`         // its primary
+	// How many more nodes may fail without making any of its data unreadable; negative if
+	// some is unreadable now. Absent if it holds no data or cannot be opened.
+	Tolerates     *int32         `protobuf:"varint,5,opt,name=tolerates,proto3,oneof" json:"tolerates,omitempty"`
+	Nodes         []*ReplicaNode `protobuf:"bytes,6,rep,name=nodes,proto3" json:"nodes,omitempty"` // by id; for a clone also those with what it shares
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetMediumHealthResponse) Reset() {
+	*x = GetMediumHealthResponse{}
+	mi := &file_atoll_proto_msgTypes[159]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetMediumHealthResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetMediumHealthResponse) ProtoMessage() {}
+
+func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[159]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
+func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{159}
+}
+
+func (x *GetMediumHealthResponse) GetHealth() string {
+	if x != nil {
+		return x.Health
+	}
+	return ""
+}
+
+func (x *GetMediumHealthResponse) GetProblems() []*Problem {
+	if x != nil {
+		return x.Problems
+	}
+	return nil
+}
+
+func (x *GetMediumHealthResponse) GetRedundancy() string {
+	if x != nil {
+		return x.Redundancy
+	}
+	return ""
+}
+
+func (x *GetMediumHealthResponse) GetServer() string {
+	if x != nil {
+		return x.Server
+	}
+	return ""
+}
+
+func (x *GetMediumHealthResponse) GetTolerates() int32 {
+	if x != nil && x.Tolerates != nil {
+		return *x.Tolerates
+	}
+	return 0
+}
+
+func (x *GetMediumHealthResponse) GetNodes() []*ReplicaNode {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+// ReplicaNode is a node that holds replicas or shards of a medium, or is about to.
+type ReplicaNode struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Host          string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
+	Rack          string                 `protobuf:"bytes,3,opt,name=rack,proto3" json:"rack,omitempty"`
+	Condition     string                 `protobuf:"bytes,4,opt,name=condition,proto3" json:"condition,omitempty"` // as in Node
+	Up            bool                   `protobuf:"varint,5,opt,name=up,proto3" json:"up,omitempty"`
+	Bytes         int64                  `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Segments      int32                  `protobuf:"varint,7,opt,name=segments,proto3" json:"segments,omitempty"`
+	Unverified    int32                  `protobuf:"varint,8,opt,name=unverified,proto3" json:"unverified,omitempty"` // of the segments, missing here or not known to be whole
+	Incoming      int32                  `protobuf:"varint,9,opt,name=incoming,proto3" json:"incoming,omitempty"`     // further segments, of copysets that it is joining
+	Outgoing      int32                  `protobuf:"varint,10,opt,name=outgoing,proto3" json:"outgoing,omitempty"`    // of the segments, those of copysets that it is leaving
+	Inherited     int32                  `protobuf:"varint,11,opt,name=inherited,proto3" json:"inherited,omitempty"`  // further segments, of the ancestors of a clone
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicaNode) Reset() {
+	*x = ReplicaNode{}
+	mi := &file_atoll_proto_msgTypes[160]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicaNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicaNode) ProtoMessage() {}
+
+func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[160]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
+func (*ReplicaNode) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{160}
+}
+
+func (x *ReplicaNode) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *ReplicaNode) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *ReplicaNode) GetRack() string {
+	if x != nil {
+		return x.Rack
+	}
+	return ""
+}
+
+func (x *ReplicaNode) GetCondition() string {
+	if x != nil {
+		return x.Condition
+	}
+	return ""
+}
+
+func (x *ReplicaNode) GetUp() bool {
+	if x != nil {
+		return x.Up
+	}
+	return false
+}
+
+func (x *ReplicaNode) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *ReplicaNode) GetSegments() int32 {
+	if x != nil {
+		return x.Segments
+	}
+	return 0
+}
+
+func (x *ReplicaNode) GetUnverified() int32 {
+	if x != nil {
+		return x.Unverified
+	}
+	return 0
+}
+
+func (x *ReplicaNode) GetIncoming() int32 {
+	if x != nil {
+		return x.Incoming
+	}
+	return 0
+}
+
+func (x *ReplicaNode) GetOutgoing() int32 {
+	if x != nil {
+		return x.Outgoing
+	}
+	return 0
+}
+
+func (x *ReplicaNode) GetInherited() int32 {
+	if x != nil {
+		return x.Inherited
+	}
+	return 0
+}
+
+type ListClientsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListClientsRequest) Reset() {
+	*x = ListClientsRequest{}
+	mi := &file_atoll_proto_msgTypes[161]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListClientsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListClientsRequest) ProtoMessage() {}
+
+func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[161]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
+func (*ListClientsRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{161}
+}
+
+func (x *ListClientsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ListClientsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Clients       []*Client              `protobuf:"bytes,1,rep,name=clients,proto3" json:"clients,omitempty"` // at most 200
+	Total         int32                  `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
+	Unanswered    []string               `protobuf:"bytes,3,rep,name=unanswered,proto3" json:"unanswered,omitempty"` // servers whose clients are missing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListClientsResponse) Reset() {
+	*x = ListClientsResponse{}
+	mi := &file_atoll_proto_msgTypes[162]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListClientsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListClientsResponse) ProtoMessage() {}
+
+func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[162]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
+func (*ListClientsResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{162}
+}
+
+func (x *ListClientsResponse) GetClients() []*Client {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
+}
+
+func (x *ListClientsResponse) GetTotal() int32 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *ListClientsResponse) GetUnanswered() []string {
+	if x != nil {
+		return x.Unanswered
+	}
+	return nil
+}
+
+type Client struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Protocol      string                 `protobuf:"bytes,1,opt,name=protocol,proto3" json:"protocol,omitempty"` // nbd, device, mount or redis
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`   // its address or host; of a mount on a server, the directory
+	Server        string                 `protobuf:"bytes,3,opt,name=server,proto3" json:"server,omitempty"`     // that it is connected to
+	User          string                 `protobuf:"bytes,4,opt,name=user,proto3" json:"user,omitempty"`         // of Redis
+	Name          string                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`         // that a Redis client gave itself
+	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`   // that it reads; empty for the working state
+	Since         *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=since,proto3" json:"since,omitempty"`
+	State         string                 `protobuf:"bytes,8,opt,name=state,proto3" json:"state,omitempty"` // of a mount on a server; of a device, exclusive or shared
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Client) Reset() {
+	*x = Client{}
+	mi := &file_atoll_proto_msgTypes[163]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Client) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Client) ProtoMessage() {}
+
+func (x *Client) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[163]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Client.ProtoReflect.Descriptor instead.
+func (*Client) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{163}
+}
+
+func (x *Client) GetProtocol() string {
+	if x != nil {
+		return x.Protocol
+	}
+	return ""
+}
+
+func (x *Client) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *Client) GetServer() string {
+	if x != nil {
+		return x.Server
+	}
+	return ""
+}
+
+func (x *Client) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *Client) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Client) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *Client) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *Client) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+type ListKeysRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // NAME or NAME@VERSION
+	Prefix        []byte                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Contains      []byte                 `protobuf:"bytes,3,opt,name=contains,proto3" json:"contains,omitempty"` // only keys with these bytes in their names
+	Type          string                 `protobuf:"bytes,4,opt,name=type,proto3" json:"type,omitempty"`         // only string, list, hash, set, zset or stream
+	Cursor        []byte                 `protobuf:"bytes,5,opt,name=cursor,proto3" json:"cursor,omitempty"`     // of the page before
+	Limit         int32                  `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`      // default 100, at most 1000
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListKeysRequest) Reset() {
+	*x = ListKeysRequest{}
+	mi := &file_atoll_proto_msgTypes[164]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListKeysRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListKeysRequest) ProtoMessage() {}
+
+func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[164]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
+func (*ListKeysRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{164}
+}
+
+func (x *ListKeysRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ListKeysRequest) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
+	}
+	return nil
+}
+
+func (x *ListKeysRequest) GetContains() []byte {
+	if x != nil {
+		return x.Contains
+	}
+	return nil
+}
+
+func (x *ListKeysRequest) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *ListKeysRequest) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+func (x *ListKeysRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type ListKeysResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Keys  []*Key                 `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	// Empty after the last page. A page looks at 10,000 keys at most, so one without keys
+	// need not be the last.
+	Cursor        []byte `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	Total         int64  `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"` // keys in the database
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListKeysResponse) Reset() {
+	*x = ListKeysResponse{}
+	mi := &file_atoll_proto_msgTypes[165]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListKeysResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListKeysResponse) ProtoMessage() {}
+
+func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[165]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
+func (*ListKeysResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{165}
+}
+
+func (x *ListKeysResponse) GetKeys() []*Key {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *ListKeysResponse) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+func (x *ListKeysResponse) GetTotal() int64 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+type Key struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`                            // its first 16 KiB; GetKey needs the whole name
+	KeyBytes      int64                  `protobuf:"varint,2,opt,name=key_bytes,json=keyBytes,proto3" json:"key_bytes,omitempty"` // the whole length
+	Type          string                 `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
+	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"` // bytes of a string, elements of a collection
+	Expires       *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expires,proto3" json:"expires,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Key) Reset() {
+	*x = Key{}
+	mi := &file_atoll_proto_msgTypes[166]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Key) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Key) ProtoMessage() {}
+
+func (x *Key) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[166]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Key.ProtoReflect.Descriptor instead.
+func (*Key) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{166}
+}
+
+func (x *Key) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Key) GetKeyBytes() int64 {
+	if x != nil {
+		return x.KeyBytes
+	}
+	return 0
+}
+
+func (x *Key) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *Key) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *Key) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+type GetKeyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // NAME or NAME@VERSION
+	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Type          string                 `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`     // needed where a split keyspace has several of the name
+	Cursor        []byte                 `protobuf:"bytes,4,opt,name=cursor,proto3" json:"cursor,omitempty"` // of the page before
+	Limit         int32                  `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`  // elements; default 100, at most 1000
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetKeyRequest) Reset() {
+	*x = GetKeyRequest{}
+	mi := &file_atoll_proto_msgTypes[167]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetKeyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetKeyRequest) ProtoMessage() {}
+
+func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[167]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
+func (*GetKeyRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{167}
+}
+
+func (x *GetKeyRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *GetKeyRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *GetKeyRequest) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *GetKeyRequest) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+func (x *GetKeyRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type GetKeyResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           *Key                   `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`       // of a string: up to 64 KiB
+	Elements      []*KeyElement          `protobuf:"bytes,3,rep,name=elements,proto3" json:"elements,omitempty"` // of a collection
+	Cursor        []byte                 `protobuf:"bytes,4,opt,name=cursor,proto3" json:"cursor,omitempty"`     // empty after the last page
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetKeyResponse) Reset() {
+	*x = GetKeyResponse{}
+	mi := &file_atoll_proto_msgTypes[168]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetKeyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetKeyResponse) ProtoMessage() {}
+
+func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[168]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
+func (*GetKeyResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{168}
+}
+
+func (x *GetKeyResponse) GetKey() *Key {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *GetKeyResponse) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *GetKeyResponse) GetElements() []*KeyElement {
+	if x != nil {
+		return x.Elements
+	}
+	return nil
+}
+
+func (x *GetKeyResponse) GetCursor() []byte {
+	if x != nil {
+		return x.Cursor
+	}
+	return nil
+}
+
+// KeyElement is an element of a collection. Of name and value it has the first 4 KiB.
+type KeyElement struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // field, member, index in a list, or id in a stream
+	NameBytes     int64                  `protobuf:"varint,2,opt,name=name_bytes,json=nameBytes,proto3" json:"name_bytes,omitempty"`
+	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"` // of a field or in a list; the score in a sorted set
+	ValueBytes    int64                  `protobuf:"varint,4,opt,name=value_bytes,json=valueBytes,proto3" json:"value_bytes,omitempty"`
+	Expires       *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expires,proto3" json:"expires,omitempty"` // of a field
+	Fields        []*KeyElement          `protobuf:"bytes,6,rep,name=fields,proto3" json:"fields,omitempty"`   // of an entry of a stream, the first 100
+	FieldCount    int32                  `protobuf:"varint,7,opt,name=field_count,json=fieldCount,proto3" json:"field_count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyElement) Reset() {
+	*x = KeyElement{}
+	mi := &file_atoll_proto_msgTypes[169]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyElement) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyElement) ProtoMessage() {}
+
+func (x *KeyElement) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[169]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
+func (*KeyElement) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{169}
+}
+
+func (x *KeyElement) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *KeyElement) GetNameBytes() int64 {
+	if x != nil {
+		return x.NameBytes
+	}
+	return 0
+}
+
+func (x *KeyElement) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *KeyElement) GetValueBytes() int64 {
+	if x != nil {
+		return x.ValueBytes
+	}
+	return 0
+}
+
+func (x *KeyElement) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+func (x *KeyElement) GetFields() []*KeyElement {
+	if x != nil {
+		return x.Fields
+	}
+	return nil
+}
+
+func (x *KeyElement) GetFieldCount() int32 {
+	if x != nil {
+		return x.FieldCount
+	}
+	return 0
 }
 
 type InjectRequest struct {
@@ -9602,7 +11118,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9614,7 +11130,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9627,7 +11143,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -9660,7 +11176,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9672,7 +11188,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9685,7 +11201,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -9703,7 +11219,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9715,7 +11231,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9728,7 +11244,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 type AddNodeResponse struct {
@@ -9741,7 +11257,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9753,7 +11269,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9766,7 +11282,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -9852,7 +11368,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x16\n" +
-	"\x06clones\x18\x04 \x03(\tR\x06clones\"\xa5\x02\n" +
+	"\x06clones\x18\x04 \x03(\tR\x06clones\"\xbb\x02\n" +
 	"\aProcess\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x10\n" +
@@ -9866,10 +11382,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\tanswering\x18\n" +
 	" \x01(\bR\tanswering\x12\x14\n" +
 	"\x05media\x18\v \x01(\x05R\x05media\x12\x12\n" +
-	"\x04work\x18\f \x01(\x03R\x04work\"\x12\n" +
+	"\x04work\x18\f \x01(\x03R\x04work\x12\x14\n" +
+	"\x05redis\x18< \x01(\tR\x05redis\"\x12\n" +
 	"\x10ListNodesRequest\"9\n" +
 	"\x11ListNodesResponse\x12$\n" +
-	"\x05nodes\x18\x01 \x03(\v2\x0e.atoll.v1.NodeR\x05nodes\"\x92\x06\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x0e.atoll.v1.NodeR\x05nodes\"\xc2\x06\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x0e\n" +
@@ -9905,7 +11422,12 @@ const file_atoll_proto_rawDesc = "" +
 	"strayBytes\x129\n" +
 	"\n" +
 	"down_since\x18\x1a \x01(\v2\x1a.google.protobuf.TimestampR\tdownSince\x12\x12\n" +
-	"\x04heir\x18\x1b \x01(\rR\x04heir\"J\n" +
+	"\x04heir\x18\x1b \x01(\rR\x04heir\x12.\n" +
+	"\bincoming\x18< \x03(\v2\x12.atoll.v1.NodeMoveR\bincoming\"R\n" +
+	"\bNodeMove\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\rR\x04from\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1a\n" +
+	"\bcopysets\x18\x03 \x01(\x05R\bcopysets\"J\n" +
 	"\x0eSetNodeRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x12\n" +
@@ -10584,7 +12106,134 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0fUnmountResponse\"\x13\n" +
 	"\x11ListMountsRequest\"A\n" +
 	"\x12ListMountsResponse\x12+\n" +
-	"\x06mounts\x18\x01 \x03(\v2\x13.atoll.v1.MountInfoR\x06mounts\"j\n" +
+	"\x06mounts\x18\x01 \x03(\v2\x13.atoll.v1.MountInfoR\x06mounts\"D\n" +
+	"\x11GetHistoryRequest\x12/\n" +
+	"\x05range\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x05range\"\xcf\x01\n" +
+	"\x12GetHistoryResponse\x12.\n" +
+	"\x04from\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\x12*\n" +
+	"\x02to\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02to\x12-\n" +
+	"\x04step\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04step\x12.\n" +
+	"\x06points\x18\x04 \x03(\v2\x16.atoll.v1.HistoryPointR\x06points\"\xa9\x04\n" +
+	"\fHistoryPoint\x12.\n" +
+	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x18\n" +
+	"\aseconds\x18\x02 \x01(\x01R\aseconds\x12\x1d\n" +
+	"\n" +
+	"read_bytes\x18\x03 \x01(\x03R\treadBytes\x12#\n" +
+	"\rwritten_bytes\x18\x04 \x01(\x03R\fwrittenBytes\x121\n" +
+	"\x05reads\x18\x05 \x01(\v2\x1b.atoll.v1.HistoryOperationsR\x05reads\x123\n" +
+	"\x06writes\x18\x06 \x01(\v2\x1b.atoll.v1.HistoryOperationsR\x06writes\x125\n" +
+	"\aflushes\x18\a \x01(\v2\x1b.atoll.v1.HistoryOperationsR\aflushes\x121\n" +
+	"\x05files\x18\b \x01(\v2\x1b.atoll.v1.HistoryOperationsR\x05files\x127\n" +
+	"\bcommands\x18\t \x01(\v2\x1b.atoll.v1.HistoryOperationsR\bcommands\x12&\n" +
+	"\x0fraw_total_bytes\x18\n" +
+	" \x01(\x03R\rrawTotalBytes\x12$\n" +
+	"\x0eraw_used_bytes\x18\v \x01(\x03R\frawUsedBytes\x122\n" +
+	"\x15raw_reclaimable_bytes\x18\f \x01(\x03R\x13rawReclaimableBytes\"C\n" +
+	"\x11HistoryOperations\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x03R\x05count\x12\x18\n" +
+	"\aseconds\x18\x02 \x01(\x01R\aseconds\"J\n" +
+	"\x18GetHistorySamplesRequest\x12.\n" +
+	"\x04from\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04from\"5\n" +
+	"\x19GetHistorySamplesResponse\x12\x18\n" +
+	"\asamples\x18\x01 \x01(\fR\asamples\"\x14\n" +
+	"\x12GetCapacityRequest\"\xae\x02\n" +
+	"\x13GetCapacityResponse\x12\x1f\n" +
+	"\vtotal_bytes\x18\x01 \x01(\x03R\n" +
+	"totalBytes\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\x02 \x01(\x03R\tusedBytes\x12#\n" +
+	"\rversion_bytes\x18\x03 \x01(\x03R\fversionBytes\x12+\n" +
+	"\x11reclaimable_bytes\x18\x04 \x01(\x03R\x10reclaimableBytes\x12%\n" +
+	"\x0ereserved_bytes\x18\x05 \x01(\x03R\rreservedBytes\x12\x1d\n" +
+	"\n" +
+	"free_bytes\x18\x06 \x01(\x03R\tfreeBytes\x12)\n" +
+	"\x10default_replicas\x18\a \x01(\x05R\x0fdefaultReplicas\x12\x14\n" +
+	"\x05stale\x18\b \x01(\bR\x05stale\",\n" +
+	"\x16GetMediumHealthRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xf6\x01\n" +
+	"\x17GetMediumHealthResponse\x12\x16\n" +
+	"\x06health\x18\x01 \x01(\tR\x06health\x12-\n" +
+	"\bproblems\x18\x02 \x03(\v2\x11.atoll.v1.ProblemR\bproblems\x12\x1e\n" +
+	"\n" +
+	"redundancy\x18\x03 \x01(\tR\n" +
+	"redundancy\x12\x16\n" +
+	"\x06server\x18\x04 \x01(\tR\x06server\x12!\n" +
+	"\ttolerates\x18\x05 \x01(\x05H\x00R\ttolerates\x88\x01\x01\x12+\n" +
+	"\x05nodes\x18\x06 \x03(\v2\x15.atoll.v1.ReplicaNodeR\x05nodesB\f\n" +
+	"\n" +
+	"_tolerates\"\x9b\x02\n" +
+	"\vReplicaNode\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
+	"\x04host\x18\x02 \x01(\tR\x04host\x12\x12\n" +
+	"\x04rack\x18\x03 \x01(\tR\x04rack\x12\x1c\n" +
+	"\tcondition\x18\x04 \x01(\tR\tcondition\x12\x0e\n" +
+	"\x02up\x18\x05 \x01(\bR\x02up\x12\x14\n" +
+	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\x12\x1a\n" +
+	"\bsegments\x18\a \x01(\x05R\bsegments\x12\x1e\n" +
+	"\n" +
+	"unverified\x18\b \x01(\x05R\n" +
+	"unverified\x12\x1a\n" +
+	"\bincoming\x18\t \x01(\x05R\bincoming\x12\x1a\n" +
+	"\boutgoing\x18\n" +
+	" \x01(\x05R\boutgoing\x12\x1c\n" +
+	"\tinherited\x18\v \x01(\x05R\tinherited\"(\n" +
+	"\x12ListClientsRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"w\n" +
+	"\x13ListClientsResponse\x12*\n" +
+	"\aclients\x18\x01 \x03(\v2\x10.atoll.v1.ClientR\aclients\x12\x14\n" +
+	"\x05total\x18\x02 \x01(\x05R\x05total\x12\x1e\n" +
+	"\n" +
+	"unanswered\x18\x03 \x03(\tR\n" +
+	"unanswered\"\xe0\x01\n" +
+	"\x06Client\x12\x1a\n" +
+	"\bprotocol\x18\x01 \x01(\tR\bprotocol\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
+	"\x06server\x18\x03 \x01(\tR\x06server\x12\x12\n" +
+	"\x04user\x18\x04 \x01(\tR\x04user\x12\x12\n" +
+	"\x04name\x18\x05 \x01(\tR\x04name\x12\x18\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\x120\n" +
+	"\x05since\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
+	"\x05state\x18\b \x01(\tR\x05state\"\x9b\x01\n" +
+	"\x0fListKeysRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06prefix\x18\x02 \x01(\fR\x06prefix\x12\x1a\n" +
+	"\bcontains\x18\x03 \x01(\fR\bcontains\x12\x12\n" +
+	"\x04type\x18\x04 \x01(\tR\x04type\x12\x16\n" +
+	"\x06cursor\x18\x05 \x01(\fR\x06cursor\x12\x14\n" +
+	"\x05limit\x18\x06 \x01(\x05R\x05limit\"c\n" +
+	"\x10ListKeysResponse\x12!\n" +
+	"\x04keys\x18\x01 \x03(\v2\r.atoll.v1.KeyR\x04keys\x12\x16\n" +
+	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x14\n" +
+	"\x05total\x18\x03 \x01(\x03R\x05total\"\x96\x01\n" +
+	"\x03Key\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x1b\n" +
+	"\tkey_bytes\x18\x02 \x01(\x03R\bkeyBytes\x12\x12\n" +
+	"\x04type\x18\x03 \x01(\tR\x04type\x12\x16\n" +
+	"\x06length\x18\x04 \x01(\x03R\x06length\x124\n" +
+	"\aexpires\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\"w\n" +
+	"\rGetKeyRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\x12\x12\n" +
+	"\x04type\x18\x03 \x01(\tR\x04type\x12\x16\n" +
+	"\x06cursor\x18\x04 \x01(\fR\x06cursor\x12\x14\n" +
+	"\x05limit\x18\x05 \x01(\x05R\x05limit\"\x91\x01\n" +
+	"\x0eGetKeyResponse\x12\x1f\n" +
+	"\x03key\x18\x01 \x01(\v2\r.atoll.v1.KeyR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\x120\n" +
+	"\belements\x18\x03 \x03(\v2\x14.atoll.v1.KeyElementR\belements\x12\x16\n" +
+	"\x06cursor\x18\x04 \x01(\fR\x06cursor\"\xfb\x01\n" +
+	"\n" +
+	"KeyElement\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x1d\n" +
+	"\n" +
+	"name_bytes\x18\x02 \x01(\x03R\tnameBytes\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\fR\x05value\x12\x1f\n" +
+	"\vvalue_bytes\x18\x04 \x01(\x03R\n" +
+	"valueBytes\x124\n" +
+	"\aexpires\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12,\n" +
+	"\x06fields\x18\x06 \x03(\v2\x14.atoll.v1.KeyElementR\x06fields\x12\x1f\n" +
+	"\vfield_count\x18\a \x01(\x05R\n" +
+	"fieldCount\"j\n" +
 	"\rInjectRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x12\x14\n" +
 	"\x05fault\x18\x02 \x01(\tR\x05fault\x12/\n" +
@@ -10690,7 +12339,16 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05Mount\x12\x16.atoll.v1.MountRequest\x1a\x13.atoll.v1.MountInfo\x12>\n" +
 	"\aUnmount\x12\x18.atoll.v1.UnmountRequest\x1a\x19.atoll.v1.UnmountResponse\x12G\n" +
 	"\n" +
-	"ListMounts\x12\x1b.atoll.v1.ListMountsRequest\x1a\x1c.atoll.v1.ListMountsResponse2\x8a\x01\n" +
+	"ListMounts\x12\x1b.atoll.v1.ListMountsRequest\x1a\x1c.atoll.v1.ListMountsResponse2\xa7\x04\n" +
+	"\x0eInsightService\x12G\n" +
+	"\n" +
+	"GetHistory\x12\x1b.atoll.v1.GetHistoryRequest\x1a\x1c.atoll.v1.GetHistoryResponse\x12\\\n" +
+	"\x11GetHistorySamples\x12\".atoll.v1.GetHistorySamplesRequest\x1a#.atoll.v1.GetHistorySamplesResponse\x12J\n" +
+	"\vGetCapacity\x12\x1c.atoll.v1.GetCapacityRequest\x1a\x1d.atoll.v1.GetCapacityResponse\x12V\n" +
+	"\x0fGetMediumHealth\x12 .atoll.v1.GetMediumHealthRequest\x1a!.atoll.v1.GetMediumHealthResponse\x12J\n" +
+	"\vListClients\x12\x1c.atoll.v1.ListClientsRequest\x1a\x1d.atoll.v1.ListClientsResponse\x12A\n" +
+	"\bListKeys\x12\x19.atoll.v1.ListKeysRequest\x1a\x1a.atoll.v1.ListKeysResponse\x12;\n" +
+	"\x06GetKey\x12\x17.atoll.v1.GetKeyRequest\x1a\x18.atoll.v1.GetKeyResponse2\x8a\x01\n" +
 	"\vDemoService\x12;\n" +
 	"\x06Inject\x12\x17.atoll.v1.InjectRequest\x1a\x18.atoll.v1.InjectResponse\x12>\n" +
 	"\aAddNode\x12\x18.atoll.v1.AddNodeRequest\x1a\x19.atoll.v1.AddNodeResponseB:Z8github.com/atollstore/atoll/internal/api/atollv1;atollv1b\x06proto3"
@@ -10707,420 +12365,478 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 161)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 182)
 var file_atoll_proto_goTypes = []any{
-	(*ErrorDetail)(nil),              // 0: atoll.v1.ErrorDetail
-	(*GetStatusRequest)(nil),         // 1: atoll.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),        // 2: atoll.v1.GetStatusResponse
-	(*Problem)(nil),                  // 3: atoll.v1.Problem
-	(*Repair)(nil),                   // 4: atoll.v1.Repair
-	(*Scrub)(nil),                    // 5: atoll.v1.Scrub
-	(*KeptMedium)(nil),               // 6: atoll.v1.KeptMedium
-	(*Process)(nil),                  // 7: atoll.v1.Process
-	(*ListNodesRequest)(nil),         // 8: atoll.v1.ListNodesRequest
-	(*ListNodesResponse)(nil),        // 9: atoll.v1.ListNodesResponse
-	(*Node)(nil),                     // 10: atoll.v1.Node
-	(*SetNodeRequest)(nil),           // 11: atoll.v1.SetNodeRequest
-	(*AddDiskRequest)(nil),           // 12: atoll.v1.AddDiskRequest
-	(*GetConfigRequest)(nil),         // 13: atoll.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),        // 14: atoll.v1.GetConfigResponse
-	(*Setting)(nil),                  // 15: atoll.v1.Setting
-	(*DiagnoseRequest)(nil),          // 16: atoll.v1.DiagnoseRequest
-	(*DiagnoseResponse)(nil),         // 17: atoll.v1.DiagnoseResponse
-	(*Finding)(nil),                  // 18: atoll.v1.Finding
-	(*CreateTokenRequest)(nil),       // 19: atoll.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),      // 20: atoll.v1.CreateTokenResponse
-	(*JoinRequest)(nil),              // 21: atoll.v1.JoinRequest
-	(*JoinResponse)(nil),             // 22: atoll.v1.JoinResponse
-	(*ListControllersRequest)(nil),   // 23: atoll.v1.ListControllersRequest
-	(*ListControllersResponse)(nil),  // 24: atoll.v1.ListControllersResponse
-	(*Controller)(nil),               // 25: atoll.v1.Controller
-	(*AddControllerRequest)(nil),     // 26: atoll.v1.AddControllerRequest
-	(*RemoveControllerRequest)(nil),  // 27: atoll.v1.RemoveControllerRequest
-	(*TakeOfficeRequest)(nil),        // 28: atoll.v1.TakeOfficeRequest
-	(*TakeOfficeResponse)(nil),       // 29: atoll.v1.TakeOfficeResponse
-	(*LeaveOfficeRequest)(nil),       // 30: atoll.v1.LeaveOfficeRequest
-	(*LeaveOfficeResponse)(nil),      // 31: atoll.v1.LeaveOfficeResponse
-	(*RenewCertificateRequest)(nil),  // 32: atoll.v1.RenewCertificateRequest
-	(*RenewCertificateResponse)(nil), // 33: atoll.v1.RenewCertificateResponse
-	(*ListCertificatesRequest)(nil),  // 34: atoll.v1.ListCertificatesRequest
-	(*ListCertificatesResponse)(nil), // 35: atoll.v1.ListCertificatesResponse
-	(*Authority)(nil),                // 36: atoll.v1.Authority
-	(*ReplaceAuthorityRequest)(nil),  // 37: atoll.v1.ReplaceAuthorityRequest
-	(*ShareAuthorityRequest)(nil),    // 38: atoll.v1.ShareAuthorityRequest
-	(*ShareAuthorityResponse)(nil),   // 39: atoll.v1.ShareAuthorityResponse
-	(*Certificate)(nil),              // 40: atoll.v1.Certificate
-	(*RevokeCertificateRequest)(nil), // 41: atoll.v1.RevokeCertificateRequest
-	(*ListTokensRequest)(nil),        // 42: atoll.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),       // 43: atoll.v1.ListTokensResponse
-	(*Token)(nil),                    // 44: atoll.v1.Token
-	(*RevokeTokenRequest)(nil),       // 45: atoll.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),      // 46: atoll.v1.RevokeTokenResponse
-	(*BackupClusterRequest)(nil),     // 47: atoll.v1.BackupClusterRequest
-	(*BackupClusterResponse)(nil),    // 48: atoll.v1.BackupClusterResponse
-	(*Event)(nil),                    // 49: atoll.v1.Event
-	(*ListEventsRequest)(nil),        // 50: atoll.v1.ListEventsRequest
-	(*GetLoadRequest)(nil),           // 51: atoll.v1.GetLoadRequest
-	(*GetLoadResponse)(nil),          // 52: atoll.v1.GetLoadResponse
-	(*MediumLoad)(nil),               // 53: atoll.v1.MediumLoad
-	(*OperationLoad)(nil),            // 54: atoll.v1.OperationLoad
-	(*NodeLoad)(nil),                 // 55: atoll.v1.NodeLoad
-	(*Volume)(nil),                   // 56: atoll.v1.Volume
-	(*Attachment)(nil),               // 57: atoll.v1.Attachment
-	(*AttachVolumeRequest)(nil),      // 58: atoll.v1.AttachVolumeRequest
-	(*AttachVolumeResponse)(nil),     // 59: atoll.v1.AttachVolumeResponse
-	(*FenceVolumeRequest)(nil),       // 60: atoll.v1.FenceVolumeRequest
-	(*FenceVolumeResponse)(nil),      // 61: atoll.v1.FenceVolumeResponse
-	(*CreateVolumeRequest)(nil),      // 62: atoll.v1.CreateVolumeRequest
-	(*SetRedundancyRequest)(nil),     // 63: atoll.v1.SetRedundancyRequest
-	(*RecoverVolumeRequest)(nil),     // 64: atoll.v1.RecoverVolumeRequest
-	(*MoveVolumeRequest)(nil),        // 65: atoll.v1.MoveVolumeRequest
-	(*ListVolumesRequest)(nil),       // 66: atoll.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),      // 67: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),         // 68: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),      // 69: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),      // 70: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),     // 71: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),       // 72: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),      // 73: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                  // 74: atoll.v1.Version
-	(*CreateVersionRequest)(nil),     // 75: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),    // 76: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),         // 77: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),        // 78: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),       // 79: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),      // 80: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),     // 81: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),     // 82: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),     // 83: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),    // 84: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),    // 85: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),    // 86: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),   // 87: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),      // 88: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),           // 89: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),      // 90: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),     // 91: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                    // 92: atoll.v1.Child
-	(*DiffRequest)(nil),              // 93: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),             // 94: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                // 95: atoll.v1.KeyChange
-	(*Extent)(nil),                   // 96: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),       // 97: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),      // 98: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),       // 99: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),      // 100: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),      // 101: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),       // 102: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),      // 103: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),        // 104: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),       // 105: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                    // 106: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),     // 107: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),   // 108: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),  // 109: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),     // 110: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),    // 111: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),          // 112: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),            // 113: atoll.v1.RenameRequest
-	(*ChangeOwnerRequest)(nil),       // 114: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),     // 115: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                   // 116: atoll.v1.Limits
-	(*Limit)(nil),                    // 117: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),          // 118: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                    // 119: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),         // 120: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),               // 121: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),       // 122: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),         // 123: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),        // 124: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),      // 125: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),        // 126: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),       // 127: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                     // 128: atoll.v1.User
-	(*CreateUserRequest)(nil),        // 129: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),         // 130: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),        // 131: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),        // 132: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),      // 133: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),       // 134: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),      // 135: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),        // 136: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),       // 137: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                     // 138: atoll.v1.Task
-	(*ListTasksRequest)(nil),         // 139: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),        // 140: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),           // 141: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),        // 142: atoll.v1.CancelTaskRequest
-	(*MountRequest)(nil),             // 143: atoll.v1.MountRequest
-	(*MountInfo)(nil),                // 144: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),           // 145: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),          // 146: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),        // 147: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),       // 148: atoll.v1.ListMountsResponse
-	(*InjectRequest)(nil),            // 149: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),           // 150: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),           // 151: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),          // 152: atoll.v1.AddNodeResponse
-	nil,                              // 153: atoll.v1.Volume.PropertiesEntry
-	nil,                              // 154: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                              // 155: atoll.v1.Version.PropertiesEntry
-	nil,                              // 156: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                              // 157: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                              // 158: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                              // 159: atoll.v1.Entry.PropertiesEntry
-	nil,                              // 160: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),    // 161: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 162: google.protobuf.Duration
+	(*ErrorDetail)(nil),               // 0: atoll.v1.ErrorDetail
+	(*GetStatusRequest)(nil),          // 1: atoll.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),         // 2: atoll.v1.GetStatusResponse
+	(*Problem)(nil),                   // 3: atoll.v1.Problem
+	(*Repair)(nil),                    // 4: atoll.v1.Repair
+	(*Scrub)(nil),                     // 5: atoll.v1.Scrub
+	(*KeptMedium)(nil),                // 6: atoll.v1.KeptMedium
+	(*Process)(nil),                   // 7: atoll.v1.Process
+	(*ListNodesRequest)(nil),          // 8: atoll.v1.ListNodesRequest
+	(*ListNodesResponse)(nil),         // 9: atoll.v1.ListNodesResponse
+	(*Node)(nil),                      // 10: atoll.v1.Node
+	(*NodeMove)(nil),                  // 11: atoll.v1.NodeMove
+	(*SetNodeRequest)(nil),            // 12: atoll.v1.SetNodeRequest
+	(*AddDiskRequest)(nil),            // 13: atoll.v1.AddDiskRequest
+	(*GetConfigRequest)(nil),          // 14: atoll.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),         // 15: atoll.v1.GetConfigResponse
+	(*Setting)(nil),                   // 16: atoll.v1.Setting
+	(*DiagnoseRequest)(nil),           // 17: atoll.v1.DiagnoseRequest
+	(*DiagnoseResponse)(nil),          // 18: atoll.v1.DiagnoseResponse
+	(*Finding)(nil),                   // 19: atoll.v1.Finding
+	(*CreateTokenRequest)(nil),        // 20: atoll.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),       // 21: atoll.v1.CreateTokenResponse
+	(*JoinRequest)(nil),               // 22: atoll.v1.JoinRequest
+	(*JoinResponse)(nil),              // 23: atoll.v1.JoinResponse
+	(*ListControllersRequest)(nil),    // 24: atoll.v1.ListControllersRequest
+	(*ListControllersResponse)(nil),   // 25: atoll.v1.ListControllersResponse
+	(*Controller)(nil),                // 26: atoll.v1.Controller
+	(*AddControllerRequest)(nil),      // 27: atoll.v1.AddControllerRequest
+	(*RemoveControllerRequest)(nil),   // 28: atoll.v1.RemoveControllerRequest
+	(*TakeOfficeRequest)(nil),         // 29: atoll.v1.TakeOfficeRequest
+	(*TakeOfficeResponse)(nil),        // 30: atoll.v1.TakeOfficeResponse
+	(*LeaveOfficeRequest)(nil),        // 31: atoll.v1.LeaveOfficeRequest
+	(*LeaveOfficeResponse)(nil),       // 32: atoll.v1.LeaveOfficeResponse
+	(*RenewCertificateRequest)(nil),   // 33: atoll.v1.RenewCertificateRequest
+	(*RenewCertificateResponse)(nil),  // 34: atoll.v1.RenewCertificateResponse
+	(*ListCertificatesRequest)(nil),   // 35: atoll.v1.ListCertificatesRequest
+	(*ListCertificatesResponse)(nil),  // 36: atoll.v1.ListCertificatesResponse
+	(*Authority)(nil),                 // 37: atoll.v1.Authority
+	(*ReplaceAuthorityRequest)(nil),   // 38: atoll.v1.ReplaceAuthorityRequest
+	(*ShareAuthorityRequest)(nil),     // 39: atoll.v1.ShareAuthorityRequest
+	(*ShareAuthorityResponse)(nil),    // 40: atoll.v1.ShareAuthorityResponse
+	(*Certificate)(nil),               // 41: atoll.v1.Certificate
+	(*RevokeCertificateRequest)(nil),  // 42: atoll.v1.RevokeCertificateRequest
+	(*ListTokensRequest)(nil),         // 43: atoll.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),        // 44: atoll.v1.ListTokensResponse
+	(*Token)(nil),                     // 45: atoll.v1.Token
+	(*RevokeTokenRequest)(nil),        // 46: atoll.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),       // 47: atoll.v1.RevokeTokenResponse
+	(*BackupClusterRequest)(nil),      // 48: atoll.v1.BackupClusterRequest
+	(*BackupClusterResponse)(nil),     // 49: atoll.v1.BackupClusterResponse
+	(*Event)(nil),                     // 50: atoll.v1.Event
+	(*ListEventsRequest)(nil),         // 51: atoll.v1.ListEventsRequest
+	(*GetLoadRequest)(nil),            // 52: atoll.v1.GetLoadRequest
+	(*GetLoadResponse)(nil),           // 53: atoll.v1.GetLoadResponse
+	(*MediumLoad)(nil),                // 54: atoll.v1.MediumLoad
+	(*OperationLoad)(nil),             // 55: atoll.v1.OperationLoad
+	(*NodeLoad)(nil),                  // 56: atoll.v1.NodeLoad
+	(*Volume)(nil),                    // 57: atoll.v1.Volume
+	(*Attachment)(nil),                // 58: atoll.v1.Attachment
+	(*AttachVolumeRequest)(nil),       // 59: atoll.v1.AttachVolumeRequest
+	(*AttachVolumeResponse)(nil),      // 60: atoll.v1.AttachVolumeResponse
+	(*FenceVolumeRequest)(nil),        // 61: atoll.v1.FenceVolumeRequest
+	(*FenceVolumeResponse)(nil),       // 62: atoll.v1.FenceVolumeResponse
+	(*CreateVolumeRequest)(nil),       // 63: atoll.v1.CreateVolumeRequest
+	(*SetRedundancyRequest)(nil),      // 64: atoll.v1.SetRedundancyRequest
+	(*RecoverVolumeRequest)(nil),      // 65: atoll.v1.RecoverVolumeRequest
+	(*MoveVolumeRequest)(nil),         // 66: atoll.v1.MoveVolumeRequest
+	(*ListVolumesRequest)(nil),        // 67: atoll.v1.ListVolumesRequest
+	(*ListVolumesResponse)(nil),       // 68: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),          // 69: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),       // 70: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),       // 71: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),      // 72: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),        // 73: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),       // 74: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                   // 75: atoll.v1.Version
+	(*CreateVersionRequest)(nil),      // 76: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),     // 77: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),          // 78: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),         // 79: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),        // 80: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),       // 81: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),      // 82: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),      // 83: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),      // 84: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),     // 85: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),     // 86: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),     // 87: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),    // 88: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),       // 89: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),            // 90: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),       // 91: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),      // 92: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                     // 93: atoll.v1.Child
+	(*DiffRequest)(nil),               // 94: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),              // 95: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                 // 96: atoll.v1.KeyChange
+	(*Extent)(nil),                    // 97: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),        // 98: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),       // 99: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),        // 100: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),       // 101: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),       // 102: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),        // 103: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),       // 104: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),         // 105: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),        // 106: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                     // 107: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),      // 108: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),    // 109: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),   // 110: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),      // 111: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),     // 112: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),           // 113: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),             // 114: atoll.v1.RenameRequest
+	(*ChangeOwnerRequest)(nil),        // 115: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),      // 116: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                    // 117: atoll.v1.Limits
+	(*Limit)(nil),                     // 118: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),           // 119: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                     // 120: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),          // 121: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),                // 122: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),        // 123: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),          // 124: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),         // 125: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),       // 126: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),         // 127: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),        // 128: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                      // 129: atoll.v1.User
+	(*CreateUserRequest)(nil),         // 130: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),          // 131: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),         // 132: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),         // 133: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),       // 134: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),        // 135: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),       // 136: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),         // 137: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),        // 138: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                      // 139: atoll.v1.Task
+	(*ListTasksRequest)(nil),          // 140: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),         // 141: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),            // 142: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),         // 143: atoll.v1.CancelTaskRequest
+	(*MountRequest)(nil),              // 144: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 145: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 146: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 147: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 148: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 149: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 150: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 151: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 152: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 153: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 154: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 155: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 156: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 157: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 158: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 159: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 160: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 161: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 162: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 163: atoll.v1.Client
+	(*ListKeysRequest)(nil),           // 164: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 165: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 166: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 167: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 168: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 169: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 170: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 171: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 172: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 173: atoll.v1.AddNodeResponse
+	nil,                               // 174: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 175: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 176: atoll.v1.Version.PropertiesEntry
+	nil,                               // 177: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 178: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 179: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 180: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 181: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 182: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 183: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	7,   // 0: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	161, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	182, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	4,   // 2: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	5,   // 3: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	6,   // 4: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	3,   // 5: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
-	162, // 6: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	161, // 7: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	161, // 8: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	183, // 6: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	182, // 7: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	182, // 8: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	10,  // 9: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	162, // 10: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	161, // 11: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
-	15,  // 12: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	18,  // 13: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	162, // 14: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	161, // 15: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
-	25,  // 16: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
-	40,  // 17: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
-	36,  // 18: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	161, // 19: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	161, // 20: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	162, // 21: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	161, // 22: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	161, // 23: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
-	44,  // 24: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	161, // 25: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	161, // 26: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	161, // 27: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	161, // 28: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	161, // 29: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
-	53,  // 30: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
-	55,  // 31: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
-	54,  // 32: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	162, // 33: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	162, // 34: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	161, // 35: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	153, // 36: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	116, // 37: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	161, // 38: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	57,  // 39: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	161, // 40: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
-	57,  // 41: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	57,  // 42: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	154, // 43: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	116, // 44: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	56,  // 45: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	161, // 46: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	161, // 47: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	155, // 48: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	156, // 49: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	74,  // 50: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	75,  // 51: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	74,  // 52: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	74,  // 53: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	74,  // 54: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	157, // 55: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	92,  // 56: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	96,  // 57: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	95,  // 58: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	158, // 59: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	161, // 60: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	159, // 61: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	106, // 62: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	160, // 63: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	117, // 64: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	117, // 65: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	117, // 66: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	117, // 67: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	117, // 68: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	117, // 69: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	116, // 70: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	161, // 71: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	161, // 72: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	161, // 73: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	161, // 74: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	121, // 75: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	161, // 76: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	161, // 77: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	128, // 78: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	162, // 79: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	161, // 80: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	161, // 81: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	161, // 82: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	138, // 83: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	144, // 84: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	162, // 85: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	1,   // 86: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	8,   // 87: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	11,  // 88: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	12,  // 89: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	13,  // 90: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	16,  // 91: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	19,  // 92: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	21,  // 93: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	23,  // 94: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	26,  // 95: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	27,  // 96: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	28,  // 97: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	30,  // 98: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	32,  // 99: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	34,  // 100: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	41,  // 101: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	37,  // 102: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	38,  // 103: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	42,  // 104: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	45,  // 105: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	47,  // 106: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	50,  // 107: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	51,  // 108: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	62,  // 109: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	66,  // 110: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	68,  // 111: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	69,  // 112: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	70,  // 113: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	72,  // 114: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	63,  // 115: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	64,  // 116: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	65,  // 117: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	58,  // 118: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	60,  // 119: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	75,  // 120: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	77,  // 121: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	79,  // 122: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	80,  // 123: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	82,  // 124: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	83,  // 125: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	85,  // 126: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	86,  // 127: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	88,  // 128: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	89,  // 129: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	90,  // 130: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	93,  // 131: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	97,  // 132: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	99,  // 133: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	101, // 134: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	102, // 135: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	104, // 136: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	107, // 137: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	108, // 138: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	110, // 139: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	112, // 140: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	113, // 141: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	114, // 142: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	115, // 143: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	120, // 144: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	118, // 145: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	122, // 146: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	123, // 147: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	125, // 148: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	126, // 149: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	129, // 150: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	130, // 151: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	132, // 152: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	136, // 153: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	133, // 154: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	134, // 155: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	139, // 156: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	141, // 157: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	142, // 158: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	143, // 159: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	145, // 160: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	147, // 161: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	149, // 162: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	151, // 163: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	2,   // 164: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	9,   // 165: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	10,  // 166: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	10,  // 167: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	14,  // 168: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	17,  // 169: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	20,  // 170: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	22,  // 171: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	24,  // 172: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	24,  // 173: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	24,  // 174: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	29,  // 175: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	31,  // 176: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	33,  // 177: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	35,  // 178: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	40,  // 179: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	35,  // 180: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	39,  // 181: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	43,  // 182: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	46,  // 183: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	48,  // 184: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	49,  // 185: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	52,  // 186: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	56,  // 187: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	67,  // 188: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	56,  // 189: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	56,  // 190: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	71,  // 191: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	73,  // 192: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	56,  // 193: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	56,  // 194: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	56,  // 195: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	59,  // 196: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	61,  // 197: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	76,  // 198: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	78,  // 199: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	76,  // 200: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	81,  // 201: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	74,  // 202: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	84,  // 203: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	74,  // 204: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	87,  // 205: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	56,  // 206: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	138, // 207: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	91,  // 208: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	94,  // 209: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	98,  // 210: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	100, // 211: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	74,  // 212: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	103, // 213: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	105, // 214: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	106, // 215: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	109, // 216: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	111, // 217: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	106, // 218: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	106, // 219: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	106, // 220: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	106, // 221: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	116, // 222: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	119, // 223: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	121, // 224: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	124, // 225: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	106, // 226: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	127, // 227: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	128, // 228: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	131, // 229: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	128, // 230: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	137, // 231: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	128, // 232: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	135, // 233: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	140, // 234: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	138, // 235: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	138, // 236: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	144, // 237: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	146, // 238: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	148, // 239: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	150, // 240: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	152, // 241: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	164, // [164:242] is the sub-list for method output_type
-	86,  // [86:164] is the sub-list for method input_type
-	86,  // [86:86] is the sub-list for extension type_name
-	86,  // [86:86] is the sub-list for extension extendee
-	0,   // [0:86] is the sub-list for field type_name
+	183, // 10: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	182, // 11: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	11,  // 12: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
+	16,  // 13: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
+	19,  // 14: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
+	183, // 15: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	182, // 16: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	26,  // 17: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
+	41,  // 18: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
+	37,  // 19: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
+	182, // 20: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	182, // 21: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	183, // 22: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	182, // 23: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	182, // 24: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	45,  // 25: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
+	182, // 26: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	182, // 27: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	182, // 28: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	182, // 29: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	182, // 30: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	54,  // 31: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
+	56,  // 32: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
+	55,  // 33: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
+	183, // 34: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	183, // 35: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	182, // 36: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	174, // 37: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	117, // 38: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	182, // 39: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	58,  // 40: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
+	182, // 41: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	58,  // 42: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	58,  // 43: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	175, // 44: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	117, // 45: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	57,  // 46: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	182, // 47: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	182, // 48: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	176, // 49: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	177, // 50: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	75,  // 51: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	76,  // 52: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	75,  // 53: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	75,  // 54: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	75,  // 55: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	178, // 56: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	93,  // 57: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	97,  // 58: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	96,  // 59: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	179, // 60: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	182, // 61: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	180, // 62: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	107, // 63: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	181, // 64: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	118, // 65: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	118, // 66: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	118, // 67: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	118, // 68: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	118, // 69: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	118, // 70: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	117, // 71: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	182, // 72: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	182, // 73: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	182, // 74: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	182, // 75: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	122, // 76: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	182, // 77: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	182, // 78: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	129, // 79: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	183, // 80: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	182, // 81: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	182, // 82: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	182, // 83: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	139, // 84: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	145, // 85: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	183, // 86: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	182, // 87: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	182, // 88: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	183, // 89: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	152, // 90: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	182, // 91: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	153, // 92: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	153, // 93: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	153, // 94: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	153, // 95: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	153, // 96: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	182, // 97: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	3,   // 98: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	160, // 99: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	163, // 100: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	182, // 101: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	166, // 102: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	182, // 103: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	166, // 104: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	169, // 105: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	182, // 106: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	169, // 107: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	183, // 108: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	1,   // 109: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	8,   // 110: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	12,  // 111: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	13,  // 112: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	14,  // 113: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	17,  // 114: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	20,  // 115: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	22,  // 116: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	24,  // 117: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	27,  // 118: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	28,  // 119: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	29,  // 120: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	31,  // 121: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	33,  // 122: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	35,  // 123: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	42,  // 124: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	38,  // 125: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	39,  // 126: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	43,  // 127: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	46,  // 128: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	48,  // 129: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	51,  // 130: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	52,  // 131: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	63,  // 132: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	67,  // 133: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	69,  // 134: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	70,  // 135: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	71,  // 136: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	73,  // 137: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	64,  // 138: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	65,  // 139: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	66,  // 140: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	59,  // 141: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	61,  // 142: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	76,  // 143: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	78,  // 144: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	80,  // 145: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	81,  // 146: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	83,  // 147: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	84,  // 148: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	86,  // 149: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	87,  // 150: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	89,  // 151: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	90,  // 152: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	91,  // 153: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	94,  // 154: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	98,  // 155: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	100, // 156: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	102, // 157: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	103, // 158: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	105, // 159: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	108, // 160: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	109, // 161: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	111, // 162: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	113, // 163: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	114, // 164: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	115, // 165: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	116, // 166: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	121, // 167: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	119, // 168: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	123, // 169: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	124, // 170: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	126, // 171: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	127, // 172: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	130, // 173: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	131, // 174: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	133, // 175: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	137, // 176: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	134, // 177: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	135, // 178: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	140, // 179: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	142, // 180: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	143, // 181: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	144, // 182: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	146, // 183: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	148, // 184: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	150, // 185: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	154, // 186: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	156, // 187: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	158, // 188: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	161, // 189: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	164, // 190: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	167, // 191: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	170, // 192: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	172, // 193: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	2,   // 194: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	9,   // 195: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	10,  // 196: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	10,  // 197: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	15,  // 198: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	18,  // 199: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	21,  // 200: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	23,  // 201: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	25,  // 202: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	25,  // 203: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	25,  // 204: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	30,  // 205: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	32,  // 206: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	34,  // 207: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	36,  // 208: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	41,  // 209: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	36,  // 210: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	40,  // 211: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	44,  // 212: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	47,  // 213: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	49,  // 214: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	50,  // 215: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	53,  // 216: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	57,  // 217: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	68,  // 218: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	57,  // 219: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	57,  // 220: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	72,  // 221: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	74,  // 222: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	57,  // 223: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	57,  // 224: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	57,  // 225: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	60,  // 226: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	62,  // 227: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	77,  // 228: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	79,  // 229: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	77,  // 230: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	82,  // 231: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	75,  // 232: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	85,  // 233: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	75,  // 234: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	88,  // 235: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	57,  // 236: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	139, // 237: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	92,  // 238: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	95,  // 239: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	99,  // 240: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	101, // 241: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	75,  // 242: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	104, // 243: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	106, // 244: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	107, // 245: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	110, // 246: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	112, // 247: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	107, // 248: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	107, // 249: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	107, // 250: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	107, // 251: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	117, // 252: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	120, // 253: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	122, // 254: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	125, // 255: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	107, // 256: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	128, // 257: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	129, // 258: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	132, // 259: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	129, // 260: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	138, // 261: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	129, // 262: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	136, // 263: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	141, // 264: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	139, // 265: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	139, // 266: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	145, // 267: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	147, // 268: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	149, // 269: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	151, // 270: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	155, // 271: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	157, // 272: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	159, // 273: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	162, // 274: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	165, // 275: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	168, // 276: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	171, // 277: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	173, // 278: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	194, // [194:279] is the sub-list for method output_type
+	109, // [109:194] is the sub-list for method input_type
+	109, // [109:109] is the sub-list for extension type_name
+	109, // [109:109] is the sub-list for extension extendee
+	0,   // [0:109] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -11128,18 +12844,19 @@ func file_atoll_proto_init() {
 	if File_atoll_proto != nil {
 		return
 	}
-	file_atoll_proto_msgTypes[56].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[82].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[132].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[57].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[83].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[133].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[159].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   161,
+			NumMessages:   182,
 			NumExtensions: 0,
-			NumServices:   10,
+			NumServices:   11,
 		},
 		GoTypes:           file_atoll_proto_goTypes,
 		DependencyIndexes: file_atoll_proto_depIdxs,

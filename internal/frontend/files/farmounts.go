@@ -152,6 +152,7 @@ func (f *Mounts) serveGuest(ctx context.Context, conn net.Conn) error {
 func (f *Mounts) serveVisit(ctx context.Context, conn net.Conn, visit *route.Local, o fuse.Options) error {
 	f.count(visit.Rec.ID, 1)
 	defer f.count(visit.Rec.ID, -1)
+	defer f.noteRemoteMount(conn, visit.Rec.ID, o)()
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return err
 	}

@@ -114,6 +114,7 @@ type Mounts struct {
 	guests sync.WaitGroup         // mounts of other servers, served here
 	far    map[atoll.MediumID]int // their number; guarded by mu
 	users  map[string]int         // mounts that users have with their own credentials; guarded by mu
+	remote sync.Map               // of *remoteMount: mounts of machines without a server
 }
 
 // of lists where a file system is mounted that is open here.

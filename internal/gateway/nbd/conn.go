@@ -160,7 +160,7 @@ func (c *conn) info() ConnInfo {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return ConnInfo{
-		ID: c.id, Peer: c.peer, Export: c.mu.export, TLS: c.mu.tls, Since: c.since,
+		ID: c.id, Peer: c.peer, Export: c.mu.export, TLS: c.mu.tls, Since: c.since, Forwarded: c.clients == &c.s.forwarded,
 		InFlight: int(c.inFlight.Load()), Requests: c.requests.Load(),
 		ReadBytes: c.readBytes.Load(), WrittenBytes: c.wroteBytes.Load(),
 	}

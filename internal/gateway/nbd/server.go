@@ -229,6 +229,7 @@ type ConnInfo struct {
 	Peer                    string
 	Export                  string // empty while negotiating
 	TLS                     bool
+	Forwarded               bool // by the gateway of another server
 	Since                   time.Time
 	InFlight                int
 	Requests                uint64

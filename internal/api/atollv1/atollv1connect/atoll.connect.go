@@ -52,6 +52,8 @@ const (
 	TaskServiceName = "atoll.v1.TaskService"
 	// MountServiceName is the fully-qualified name of the MountService service.
 	MountServiceName = "atoll.v1.MountService"
+	// InsightServiceName is the fully-qualified name of the InsightService service.
+	InsightServiceName = "atoll.v1.InsightService"
 	// DemoServiceName is the fully-qualified name of the DemoService service.
 	DemoServiceName = "atoll.v1.DemoService"
 )
@@ -270,6 +272,25 @@ const (
 	MountServiceUnmountProcedure = "/atoll.v1.MountService/Unmount"
 	// MountServiceListMountsProcedure is the fully-qualified name of the MountService's ListMounts RPC.
 	MountServiceListMountsProcedure = "/atoll.v1.MountService/ListMounts"
+	// InsightServiceGetHistoryProcedure is the fully-qualified name of the InsightService's GetHistory
+	// RPC.
+	InsightServiceGetHistoryProcedure = "/atoll.v1.InsightService/GetHistory"
+	// InsightServiceGetHistorySamplesProcedure is the fully-qualified name of the InsightService's
+	// GetHistorySamples RPC.
+	InsightServiceGetHistorySamplesProcedure = "/atoll.v1.InsightService/GetHistorySamples"
+	// InsightServiceGetCapacityProcedure is the fully-qualified name of the InsightService's
+	// GetCapacity RPC.
+	InsightServiceGetCapacityProcedure = "/atoll.v1.InsightService/GetCapacity"
+	// InsightServiceGetMediumHealthProcedure is the fully-qualified name of the InsightService's
+	// GetMediumHealth RPC.
+	InsightServiceGetMediumHealthProcedure = "/atoll.v1.InsightService/GetMediumHealth"
+	// InsightServiceListClientsProcedure is the fully-qualified name of the InsightService's
+	// ListClients RPC.
+	InsightServiceListClientsProcedure = "/atoll.v1.InsightService/ListClients"
+	// InsightServiceListKeysProcedure is the fully-qualified name of the InsightService's ListKeys RPC.
+	InsightServiceListKeysProcedure = "/atoll.v1.InsightService/ListKeys"
+	// InsightServiceGetKeyProcedure is the fully-qualified name of the InsightService's GetKey RPC.
+	InsightServiceGetKeyProcedure = "/atoll.v1.InsightService/GetKey"
 	// DemoServiceInjectProcedure is the fully-qualified name of the DemoService's Inject RPC.
 	DemoServiceInjectProcedure = "/atoll.v1.DemoService/Inject"
 	// DemoServiceAddNodeProcedure is the fully-qualified name of the DemoService's AddNode RPC.
@@ -2796,6 +2817,254 @@ func (UnimplementedMountServiceHandler) Unmount(context.Context, *connect.Reques
 
 func (UnimplementedMountServiceHandler) ListMounts(context.Context, *connect.Request[atollv1.ListMountsRequest]) (*connect.Response[atollv1.ListMountsResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MountService.ListMounts is not implemented"))
+}
+
+// InsightServiceClient is a client for the atoll.v1.InsightService service.
+type InsightServiceClient interface {
+	// GetHistory returns the load and capacity of the whole cluster for up to 24 hours.
+	GetHistory(context.Context, *connect.Request[atollv1.GetHistoryRequest]) (*connect.Response[atollv1.GetHistoryResponse], error)
+	// GetHistorySamples returns what the answering server has recorded. Servers call it to
+	// fill the gaps in their own history.
+	GetHistorySamples(context.Context, *connect.Request[atollv1.GetHistorySamplesRequest]) (*connect.Response[atollv1.GetHistorySamplesResponse], error)
+	// GetCapacity divides the space of the nodes that are up.
+	GetCapacity(context.Context, *connect.Request[atollv1.GetCapacityRequest]) (*connect.Response[atollv1.GetCapacityResponse], error)
+	// GetMediumHealth tells where a medium's replicas are and which are missing. It opens
+	// a medium that is closed.
+	GetMediumHealth(context.Context, *connect.Request[atollv1.GetMediumHealthRequest]) (*connect.Response[atollv1.GetMediumHealthResponse], error)
+	// ListClients lists the NBD connections, block devices, mounts and Redis connections of
+	// a medium and its versions, at all servers.
+	ListClients(context.Context, *connect.Request[atollv1.ListClientsRequest]) (*connect.Response[atollv1.ListClientsResponse], error)
+	// ListKeys lists the keys of a database or of a version, a page at a time, in the order
+	// of their names; with a split keyspace one type after the other.
+	ListKeys(context.Context, *connect.Request[atollv1.ListKeysRequest]) (*connect.Response[atollv1.ListKeysResponse], error)
+	// GetKey returns a page of a key's value.
+	GetKey(context.Context, *connect.Request[atollv1.GetKeyRequest]) (*connect.Response[atollv1.GetKeyResponse], error)
+}
+
+// NewInsightServiceClient constructs a client for the atoll.v1.InsightService service. By default,
+// it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and
+// sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC()
+// or connect.WithGRPCWeb() options.
+//
+// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
+// http://api.acme.com or https://acme.com/grpc).
+func NewInsightServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) InsightServiceClient {
+	baseURL = strings.TrimRight(baseURL, "/")
+	insightServiceMethods := atollv1.File_atoll_proto.Services().ByName("InsightService").Methods()
+	return &insightServiceClient{
+		getHistory: connect.NewClient[atollv1.GetHistoryRequest, atollv1.GetHistoryResponse](
+			httpClient,
+			baseURL+InsightServiceGetHistoryProcedure,
+			connect.WithSchema(insightServiceMethods.ByName("GetHistory")),
+			connect.WithClientOptions(opts...),
+		),
+		getHistorySamples: connect.NewClient[atollv1.GetHistorySamplesRequest, atollv1.GetHistorySamplesResponse](
+			httpClient,
+			baseURL+InsightServiceGetHistorySamplesProcedure,
+			connect.WithSchema(insightServiceMethods.ByName("GetHistorySamples")),
+			connect.WithClientOptions(opts...),
+		),
+		getCapacity: connect.NewClient[atollv1.GetCapacityRequest, atollv1.GetCapacityResponse](
+			httpClient,
+			baseURL+InsightServiceGetCapacityProcedure,
+			connect.WithSchema(insightServiceMethods.ByName("GetCapacity")),
+			connect.WithClientOptions(opts...),
+		),
+		getMediumHealth: connect.NewClient[atollv1.GetMediumHealthRequest, atollv1.GetMediumHealthResponse](
+			httpClient,
+			baseURL+InsightServiceGetMediumHealthProcedure,
+			connect.WithSchema(insightServiceMethods.ByName("GetMediumHealth")),
+			connect.WithClientOptions(opts...),
+		),
+		listClients: connect.NewClient[atollv1.ListClientsRequest, atollv1.ListClientsResponse](
+			httpClient,
+			baseURL+InsightServiceListClientsProcedure,
+			connect.WithSchema(insightServiceMethods.ByName("ListClients")),
+			connect.WithClientOptions(opts...),
+		),
+		listKeys: connect.NewClient[atollv1.ListKeysRequest, atollv1.ListKeysResponse](
+			httpClient,
+			baseURL+InsightServiceListKeysProcedure,
+			connect.WithSchema(insightServiceMethods.ByName("ListKeys")),
+			connect.WithClientOptions(opts...),
+		),
+		getKey: connect.NewClient[atollv1.GetKeyRequest, atollv1.GetKeyResponse](
+			httpClient,
+			baseURL+InsightServiceGetKeyProcedure,
+			connect.WithSchema(insightServiceMethods.ByName("GetKey")),
+			connect.WithClientOptions(opts...),
+		),
+	}
+}
+
+// insightServiceClient implements InsightServiceClient.
+type insightServiceClient struct {
+	getHistory        *connect.Client[atollv1.GetHistoryRequest, atollv1.GetHistoryResponse]
+	getHistorySamples *connect.Client[atollv1.GetHistorySamplesRequest, atollv1.GetHistorySamplesResponse]
+	getCapacity       *connect.Client[atollv1.GetCapacityRequest, atollv1.GetCapacityResponse]
+	getMediumHealth   *connect.Client[atollv1.GetMediumHealthRequest, atollv1.GetMediumHealthResponse]
+	listClients       *connect.Client[atollv1.ListClientsRequest, atollv1.ListClientsResponse]
+	listKeys          *connect.Client[atollv1.ListKeysRequest, atollv1.ListKeysResponse]
+	getKey            *connect.Client[atollv1.GetKeyRequest, atollv1.GetKeyResponse]
+}
+
+// GetHistory calls atoll.v1.InsightService.GetHistory.
+func (c *insightServiceClient) GetHistory(ctx context.Context, req *connect.Request[atollv1.GetHistoryRequest]) (*connect.Response[atollv1.GetHistoryResponse], error) {
+	return c.getHistory.CallUnary(ctx, req)
+}
+
+// GetHistorySamples calls atoll.v1.InsightService.GetHistorySamples.
+func (c *insightServiceClient) GetHistorySamples(ctx context.Context, req *connect.Request[atollv1.GetHistorySamplesRequest]) (*connect.Response[atollv1.GetHistorySamplesResponse], error) {
+	return c.getHistorySamples.CallUnary(ctx, req)
+}
+
+// GetCapacity calls atoll.v1.InsightService.GetCapacity.
+func (c *insightServiceClient) GetCapacity(ctx context.Context, req *connect.Request[atollv1.GetCapacityRequest]) (*connect.Response[atollv1.GetCapacityResponse], error) {
+	return c.getCapacity.CallUnary(ctx, req)
+}
+
+// GetMediumHealth calls atoll.v1.InsightService.GetMediumHealth.
+func (c *insightServiceClient) GetMediumHealth(ctx context.Context, req *connect.Request[atollv1.GetMediumHealthRequest]) (*connect.Response[atollv1.GetMediumHealthResponse], error) {
+	return c.getMediumHealth.CallUnary(ctx, req)
+}
+
+// ListClients calls atoll.v1.InsightService.ListClients.
+func (c *insightServiceClient) ListClients(ctx context.Context, req *connect.Request[atollv1.ListClientsRequest]) (*connect.Response[atollv1.ListClientsResponse], error) {
+	return c.listClients.CallUnary(ctx, req)
+}
+
+// ListKeys calls atoll.v1.InsightService.ListKeys.
+func (c *insightServiceClient) ListKeys(ctx context.Context, req *connect.Request[atollv1.ListKeysRequest]) (*connect.Response[atollv1.ListKeysResponse], error) {
+	return c.listKeys.CallUnary(ctx, req)
+}
+
+// GetKey calls atoll.v1.InsightService.GetKey.
+func (c *insightServiceClient) GetKey(ctx context.Context, req *connect.Request[atollv1.GetKeyRequest]) (*connect.Response[atollv1.GetKeyResponse], error) {
+	return c.getKey.CallUnary(ctx, req)
+}
+
+// InsightServiceHandler is an implementation of the atoll.v1.InsightService service.
+type InsightServiceHandler interface {
+	// GetHistory returns the load and capacity of the whole cluster for up to 24 hours.
+	GetHistory(context.Context, *connect.Request[atollv1.GetHistoryRequest]) (*connect.Response[atollv1.GetHistoryResponse], error)
+	// GetHistorySamples returns what the answering server has recorded. Servers call it to
+	// fill the gaps in their own history.
+	GetHistorySamples(context.Context, *connect.Request[atollv1.GetHistorySamplesRequest]) (*connect.Response[atollv1.GetHistorySamplesResponse], error)
+	// GetCapacity divides the space of the nodes that are up.
+	GetCapacity(context.Context, *connect.Request[atollv1.GetCapacityRequest]) (*connect.Response[atollv1.GetCapacityResponse], error)
+	// GetMediumHealth tells where a medium's replicas are and which are missing. It opens
+	// a medium that is closed.
+	GetMediumHealth(context.Context, *connect.Request[atollv1.GetMediumHealthRequest]) (*connect.Response[atollv1.GetMediumHealthResponse], error)
+	// ListClients lists the NBD connections, block devices, mounts and Redis connections of
+	// a medium and its versions, at all servers.
+	ListClients(context.Context, *connect.Request[atollv1.ListClientsRequest]) (*connect.Response[atollv1.ListClientsResponse], error)
+	// ListKeys lists the keys of a database or of a version, a page at a time, in the order
+	// of their names; with a split keyspace one type after the other.
+	ListKeys(context.Context, *connect.Request[atollv1.ListKeysRequest]) (*connect.Response[atollv1.ListKeysResponse], error)
+	// GetKey returns a page of a key's value.
+	GetKey(context.Context, *connect.Request[atollv1.GetKeyRequest]) (*connect.Response[atollv1.GetKeyResponse], error)
+}
+
+// NewInsightServiceHandler builds an HTTP handler from the service implementation. It returns the
+// path on which to mount the handler and the handler itself.
+//
+// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
+// and JSON codecs. They also support gzip compression.
+func NewInsightServiceHandler(svc InsightServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
+	insightServiceMethods := atollv1.File_atoll_proto.Services().ByName("InsightService").Methods()
+	insightServiceGetHistoryHandler := connect.NewUnaryHandler(
+		InsightServiceGetHistoryProcedure,
+		svc.GetHistory,
+		connect.WithSchema(insightServiceMethods.ByName("GetHistory")),
+		connect.WithHandlerOptions(opts...),
+	)
+	insightServiceGetHistorySamplesHandler := connect.NewUnaryHandler(
+		InsightServiceGetHistorySamplesProcedure,
+		svc.GetHistorySamples,
+		connect.WithSchema(insightServiceMethods.ByName("GetHistorySamples")),
+		connect.WithHandlerOptions(opts...),
+	)
+	insightServiceGetCapacityHandler := connect.NewUnaryHandler(
+		InsightServiceGetCapacityProcedure,
+		svc.GetCapacity,
+		connect.WithSchema(insightServiceMethods.ByName("GetCapacity")),
+		connect.WithHandlerOptions(opts...),
+	)
+	insightServiceGetMediumHealthHandler := connect.NewUnaryHandler(
+		InsightServiceGetMediumHealthProcedure,
+		svc.GetMediumHealth,
+		connect.WithSchema(insightServiceMethods.ByName("GetMediumHealth")),
+		connect.WithHandlerOptions(opts...),
+	)
+	insightServiceListClientsHandler := connect.NewUnaryHandler(
+		InsightServiceListClientsProcedure,
+		svc.ListClients,
+		connect.WithSchema(insightServiceMethods.ByName("ListClients")),
+		connect.WithHandlerOptions(opts...),
+	)
+	insightServiceListKeysHandler := connect.NewUnaryHandler(
+		InsightServiceListKeysProcedure,
+		svc.ListKeys,
+		connect.WithSchema(insightServiceMethods.ByName("ListKeys")),
+		connect.WithHandlerOptions(opts...),
+	)
+	insightServiceGetKeyHandler := connect.NewUnaryHandler(
+		InsightServiceGetKeyProcedure,
+		svc.GetKey,
+		connect.WithSchema(insightServiceMethods.ByName("GetKey")),
+		connect.WithHandlerOptions(opts...),
+	)
+	return "/atoll.v1.InsightService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case InsightServiceGetHistoryProcedure:
+			insightServiceGetHistoryHandler.ServeHTTP(w, r)
+		case InsightServiceGetHistorySamplesProcedure:
+			insightServiceGetHistorySamplesHandler.ServeHTTP(w, r)
+		case InsightServiceGetCapacityProcedure:
+			insightServiceGetCapacityHandler.ServeHTTP(w, r)
+		case InsightServiceGetMediumHealthProcedure:
+			insightServiceGetMediumHealthHandler.ServeHTTP(w, r)
+		case InsightServiceListClientsProcedure:
+			insightServiceListClientsHandler.ServeHTTP(w, r)
+		case InsightServiceListKeysProcedure:
+			insightServiceListKeysHandler.ServeHTTP(w, r)
+		case InsightServiceGetKeyProcedure:
+			insightServiceGetKeyHandler.ServeHTTP(w, r)
+		default:
+			http.NotFound(w, r)
+		}
+	})
+}
+
+// UnimplementedInsightServiceHandler returns CodeUnimplemented from all methods.
+type UnimplementedInsightServiceHandler struct{}
+
+func (UnimplementedInsightServiceHandler) GetHistory(context.Context, *connect.Request[atollv1.GetHistoryRequest]) (*connect.Response[atollv1.GetHistoryResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.GetHistory is not implemented"))
+}
+
+func (UnimplementedInsightServiceHandler) GetHistorySamples(context.Context, *connect.Request[atollv1.GetHistorySamplesRequest]) (*connect.Response[atollv1.GetHistorySamplesResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.GetHistorySamples is not implemented"))
+}
+
+func (UnimplementedInsightServiceHandler) GetCapacity(context.Context, *connect.Request[atollv1.GetCapacityRequest]) (*connect.Response[atollv1.GetCapacityResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.GetCapacity is not implemented"))
+}
+
+func (UnimplementedInsightServiceHandler) GetMediumHealth(context.Context, *connect.Request[atollv1.GetMediumHealthRequest]) (*connect.Response[atollv1.GetMediumHealthResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.GetMediumHealth is not implemented"))
+}
+
+func (UnimplementedInsightServiceHandler) ListClients(context.Context, *connect.Request[atollv1.ListClientsRequest]) (*connect.Response[atollv1.ListClientsResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.ListClients is not implemented"))
+}
+
+func (UnimplementedInsightServiceHandler) ListKeys(context.Context, *connect.Request[atollv1.ListKeysRequest]) (*connect.Response[atollv1.ListKeysResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.ListKeys is not implemented"))
+}
+
+func (UnimplementedInsightServiceHandler) GetKey(context.Context, *connect.Request[atollv1.GetKeyRequest]) (*connect.Response[atollv1.GetKeyResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.GetKey is not implemented"))
 }
 
 // DemoServiceClient is a client for the atoll.v1.DemoService service.

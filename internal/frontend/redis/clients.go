@@ -1,0 +1,31 @@
+package redis
+
+import (
+	"context"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+)
+
+// Clients lists the clients of this server that have selected a database or a version of it.
+func (s *Frontend) Clients(ctx context.Context, rec catalog.Medium) (out []*atollv1.Client, err error) {
+	all, err := s.gateway.Clients(ctx)
+	for _, c := range all {
+		if c.User == trusted {
+			c.User = catalog.Root
+		}
+		if name, version, _ := mediaset.SplitName(request(c.User, c.Database).Name); name == rec.Name {
+			out = append(out, &atollv1.Client{Protocol: "redis", Address: c.Peer, User: c.User, Name: c.Name, Version: version, Since: timestamppb.New(c.Since)})
+		}
+	}
+	return out, err
+}
+
+// Commands counts the commands that have run at this server.
+func (s *Frontend) Commands(ctx context.Context) (catalog.Operations, error) {
+	count, took, err := s.gateway.Commands(ctx)
+	return catalog.Operations{Count: count, Took: took}, err
+}

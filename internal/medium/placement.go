@@ -1,0 +1,100 @@
+package medium
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/segment"
+)
+
+// Placement is segments that lie on the same nodes in the same way.
+type Placement struct {
+	Copyset    atoll.CopysetID
+	Code       catalog.Code   // zero for replicas
+	Unverified []atoll.NodeID // members whose replicas or shards are not known to be whole
+	Inherited  bool           // they are an ancestor's
+	Segments   int
+	NodeBytes  int64 // that each member holds of them
+}
+
+// placements groups segments.
+type placements struct {
+	list  []Placement
+	index map[placementKey]int
+}
+
+type placementKey struct {
+	copyset    atoll.CopysetID
+	code       catalog.Code
+	unverified [atoll.MaxShards]atoll.NodeID
+	inherited  bool
+}
+
+func (p *placements) add(e entry, inherited bool) {
+	key := placementKey{copyset: e.Copyset, code: e.Code, inherited: inherited}
+	n := copy(key.unverified[:], e.Unverified)
+	i, known := p.index[key]
+	if !known {
+		i, p.index[key] = len(p.list), len(p.list)
+		p.list = append(p.list, Placement{Copyset: e.Copyset, Code: e.Code, Unverified: append([]atoll.NodeID(nil), key.unverified[:n]...), Inherited: inherited})
+	}
+	if e.Code.Data != 0 {
+		e.Length = segment.ShapeFor(e.Code.Data, e.Code.Parity, e.Length).Length()
+	}
+	p.list[i].Segments++
+	p.list[i].NodeBytes += e.Length.Bytes()
+}
+
+// Placement tells where the medium's segments are. For a clone it adds all segments in use of
+// its ancestors' last manifests, since any of them may hold what it shares. Its cost is
+// proportional to the number of segments.
+func (m *Medium) Placement(ctx context.Context) ([]Placement, error) {
+	p := placements{index: map[placementKey]int{}}
+	m.ownPlacement(&p)
+	l := m.line.Load()
+	if l == nil {
+		return p.list, nil
+	}
+	for _, f := range l.from {
+		k, err := f.reload(ctx, f.now.Load())
+		if err != nil {
+			return nil, fmt.Errorf("find the replicas of medium %v: %w", m.id, err)
+		}
+		for _, chunk := range k.chunks {
+			for _, e := range chunk {
+				if e.State == stateLive && e.Length > 0 || e.State == stateOpen && e.Live > 0 {
+					p.add(e, true)
+				}
+			}
+		}
+	}
+	return p.list, nil
+}
+
+// ownPlacement adds the segments that are not empty.
+func (m *Medium) ownPlacement(p *placements) {
+	written := map[atoll.Ordinal]atoll.BlockNo{}
+	for lane := range m.lanes {
+		if w := m.lanes[lane].w.Load(); w != nil {
+			tail, _ := w.Tail()
+			written[tail.Ordinal] = tail.Block
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.table.each(func(o atoll.Ordinal, s *slot) {
+		st, _, copyset := s.get()
+		e := entry{Copyset: copyset, Code: s.code(), Length: s.length}
+		if st == stateOpen {
+			e.Length = max(written[o], atoll.BlockNo(s.live.Load()))
+		}
+		if r := m.table.rare[o]; r != nil {
+			e.Unverified = r.unverified
+		}
+		if (st == stateLive || st == stateOpen) && e.Length > 0 {
+			p.add(e, false)
+		}
+	})
+}

@@ -1,0 +1,148 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/health"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium"
+)
+
+// GetMediumHealth implements api.Insight.
+func (b *Backend) GetMediumHealth(ctx context.Context, r *atollv1.GetMediumHealthRequest) (*atollv1.GetMediumHealthResponse, error) {
+	return atPrimary(ctx, b, r, b.mediumHealthHere)
+}
+
+// mediumHealthHere is GetMediumHealth at the primary. That a medium does not open is an answer.
+func (b *Backend) mediumHealthHere(ctx context.Context, rec catalog.Medium, _ *atollv1.GetMediumHealthRequest) (*atollv1.GetMediumHealthResponse, error) {
+	out := &atollv1.GetMediumHealthResponse{Redundancy: rec.Policy.Redundancy()}
+	placed, err := b.placement(ctx, rec)
+	st := b.cat.State()
+	problems := controller.DefectsOf(st, rec.ID)
+	switch {
+	case err == nil:
+		_, out.Server = b.servedBy(catalog.Head{Process: b.session().ID()})
+		problems = append(problems, describeReplicas(out, st, rec.Policy, placed)...)
+	case ctx.Err() != nil, errors.Is(err, atoll.ErrBusy), errors.Is(err, atoll.ErrNotExist), errors.Is(err, atoll.ErrClosed), errors.Is(err, mediaset.ErrMoved):
+		return nil, err
+	default:
+		cause, _, _ := strings.Cut(err.Error(), "\n")
+		problems = append(problems, catalog.Problem{
+			Code: "medium-failed", Severity: catalog.SeverityCritical, Text: "it cannot be used now: " + cause, Fix: cmp.Or(api.Hint(err), fixNodes),
+		})
+	}
+	summary := controller.Summarize(problems)
+	out.Health, out.Problems = string(summary.Grade), health.ProblemMessages(summary.Problems)
+	return out, nil
+}
+
+const fixNodes = `start the servers of the missing nodes ("atoll node ls")`
+
+// placement opens a medium and tells where its segments are.
+func (b *Backend) placement(ctx context.Context, rec catalog.Medium) ([]medium.Placement, error) {
+	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
+	defer cancel()
+	o, err := b.volumes.Acquire(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	defer b.volumes.Put(o)
+	if err := cmp.Or(o.Medium.Err(), o.Inside.Err()); err != nil {
+		return nil, err
+	}
+	return o.Medium.Placement(ctx)
+}
+
+// describeReplicas fills in the nodes of a medium and how many of them may fail, and returns
+// what is wrong with its replicas.
+func describeReplicas(out *atollv1.GetMediumHealthResponse, st *catalog.State, policy catalog.Policy, placed []medium.Placement) []catalog.Problem {
+	nodes := replicaNodes{st, map[atoll.NodeID]*atollv1.ReplicaNode{}}
+	var short, unreadable int
+	for _, p := range placed {
+		set := st.Copysets[p.Copyset]
+		good, needed, wanted := nodes.add(set, p), 1, policy.Replicas
+		if p.Code.Data != 0 {
+			needed, wanted = p.Code.Data, p.Code.Data+p.Code.Parity
+		} else if p.Inherited { // the ancestor has a policy of its own
+			wanted = len(set.Nodes)
+		}
+		if out.Tolerates == nil || int32(good-needed) < *out.Tolerates {
+			out.Tolerates = proto.Int32(int32(good - needed))
+		}
+		if good < needed {
+			unreadable += p.Segments
+		} else if good < wanted {
+			short += p.Segments
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(nodes.byID)) {
+		out.Nodes = append(out.Nodes, nodes.byID[id])
+	}
+	var problems []catalog.Problem
+	if unreadable > 0 {
+		problems = append(problems, catalog.Problem{
+			Code: "data-unreadable", Severity: catalog.SeverityCritical, Text: fmt.Sprintf("segments with too few replicas to be read: %d", unreadable), Fix: fixNodes,
+		})
+	}
+	if short > 0 {
+		problems = append(problems, catalog.Problem{
+			Code: "replicas-missing", Severity: catalog.SeverityDegraded, Text: fmt.Sprintf("segments with fewer replicas than wanted: %d", short),
+			Fix: `repair is automatic when there are enough nodes; "atoll node ls" shows the progress`,
+		})
+	}
+	return problems
+}
+
+// replicaNodes adds up what each node holds of a medium.
+type replicaNodes struct {
+	st   *catalog.State
+	byID map[atoll.NodeID]*atollv1.ReplicaNode
+}
+
+// add counts segments at the members of their copyset, and returns how many can serve them.
+func (r replicaNodes) add(set catalog.Copyset, p medium.Placement) (good int) {
+	for _, id := range set.Nodes {
+		n := r.node(id)
+		if p.Inherited {
+			n.Inherited += int32(p.Segments)
+		} else {
+			n.Segments, n.Bytes = n.Segments+int32(p.Segments), n.Bytes+p.NodeBytes
+		}
+		if set.Leaving(id) {
+			n.Outgoing += int32(p.Segments)
+		}
+		if slices.Contains(p.Unverified, id) {
+			n.Unverified += int32(p.Segments)
+		} else if n.Up {
+			good++
+		}
+	}
+	for _, move := range set.Moves {
+		r.node(move.New).Incoming += int32(p.Segments)
+	}
+	return good
+}
+
+func (r replicaNodes) node(id atoll.NodeID) *atollv1.ReplicaNode {
+	if r.byID[id] == nil {
+		n := r.st.Nodes[id]
+		r.byID[id] = &atollv1.ReplicaNode{
+			Id: uint32(id), Host: n.Host, Rack: n.Rack, Condition: disks.Condition(n), Up: n.Up && !n.Report.Silent && n.State != catalog.NodeRemoved,
+		}
+	}
+	return r.byID[id]
+}
