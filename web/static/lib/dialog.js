@@ -1,0 +1,98 @@
+// Modal dialogs with a form.
+import { h } from './dom.js'
+import { explain, isAbort, showError } from './toast.js'
+import { select } from './widgets.js'
+
+/**
+ * @typedef {object} Field
+ * @property {string} name
+ * @property {string} label
+ * @property {string} [value] of a checkbox, anything but "" checks it
+ * @property {'text' | 'password' | 'checkbox'} [type]
+ * @property {Array<[string, string]>} [options] values and texts to choose from
+ * @property {string} [placeholder]
+ * @property {string} [help]
+ * @property {boolean} [optional]
+ */
+
+/**
+ * @typedef {object} Question
+ * @property {string} title
+ * @property {string} [note]
+ * @property {import('./dom.js').Child} [body] shown below the note
+ * @property {Array<Field | false>} [fields]
+ * @property {string} [button]
+ * @property {boolean} [danger]
+ * @property {boolean} [stoppable] run stops when the dialog closes; otherwise its work goes on
+ * @property {(values: Record<string, string>) => unknown} [run] does the work. If it throws, the
+ *   dialog stays open with the reason. Without it, the dialog only informs.
+ */
+
+/**
+ * @param {Field} field
+ * @returns {HTMLElement}
+ */
+function fieldElement({ name, label, value = '', type = 'text', options, placeholder, help, optional }) {
+  if (type === 'checkbox') {
+    return h('label', { class: 'check' }, h('input', { type, name, checked: value !== '' }), h('span', {}, label))
+  }
+  const control = options
+    ? select(label, options, value)
+    : h('input', {
+      type, value, placeholder, required: !optional, spellcheck: 'false', autocapitalize: 'off',
+      autocomplete: type === 'password' ? 'new-password' : 'off',
+    })
+  control.name = name
+  return h('label', {}, h('span', {}, label), control, help && h('small', { class: 'soft' }, help))
+}
+
+/**
+ * Opens a dialog.
+ * @param {Question} question
+ * @returns {Promise<boolean>} once it is closed: whether run succeeded
+ */
+export function ask({ title, note, body, fields = [], button = 'Save', danger, stoppable, run }) {
+  return new Promise(resolve => {
+    const problem = h('p', { class: 'error', role: 'alert' })
+    const submit = h('button', { class: danger ? 'main danger' : 'main' }, button)
+    const cancel = h('button', { type: 'button', onclick: () => dialog.close() }, run ? 'Cancel' : 'Close')
+    let working = false
+
+    const onsubmit = async (/** @type {SubmitEvent} */ event) => {
+      event.preventDefault()
+      if (working) return
+      working = true
+      submit.ariaDisabled = 'true'
+      cancel.textContent = stoppable ? 'Stop' : 'Hide'
+      problem.textContent = ''
+      try {
+        await run?.(Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value)])))
+        dialog.close()
+        resolve(true)
+      } catch (error) {
+        if (dialog.open && !isAbort(error)) problem.textContent = explain(error)
+        else showError(error)
+        if (!dialog.open) resolve(false)
+      }
+      working = false
+      submit.ariaDisabled = null
+      cancel.textContent = 'Cancel'
+    }
+    const onclose = () => {
+      dialog.remove()
+      if (!working) resolve(false)
+    }
+
+    const form = h('form', { onsubmit },
+      h('h2', {}, title),
+      note && h('p', { class: 'soft' }, note),
+      body,
+      fields.map(field => field && fieldElement(field)),
+      problem,
+      h('div', { class: 'row' }, cancel, run && submit))
+    const dialog = h('dialog', { 'aria-label': title, onclose }, form)
+    document.body.append(dialog)
+    dialog.showModal()
+    if (document.activeElement instanceof HTMLInputElement) document.activeElement.select()
+  })
+}

@@ -1,0 +1,26 @@
+// The addresses of the console's pages.
+
+/**
+ * @param {string} name
+ * @returns {string}
+ */
+export function mediumLink(name) {
+  return '#medium/' + encodeURIComponent(name)
+}
+
+/**
+ * @param {string} name of a database: NAME or NAME@VERSION
+ * @returns {string}
+ */
+export function keysLink(name) {
+  return '#keys/' + encodeURIComponent(name)
+}
+
+/**
+ * @param {string} name of a file system: NAME or NAME@VERSION
+ * @param {string} [encodedPath] a directory, percent-encoded, without a leading slash
+ * @returns {string}
+ */
+export function filesLink(name, encodedPath = '') {
+  return `#files/${encodeURIComponent(name)}:/${encodedPath}`
+}

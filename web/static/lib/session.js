@@ -1,0 +1,31 @@
+// Who is logged in. All tabs of one address share the session.
+
+/** @typedef {{token: string, user: string, root: boolean}} Session */
+
+const storageKey = 'atoll'
+
+/** The event on window that tells that the server no longer accepts the session. */
+export const sessionEnded = 'atoll-session-ended'
+
+/** @returns {Session | null} */
+export function currentSession() {
+  try {
+    return JSON.parse(localStorage.getItem(storageKey) ?? 'null')
+  } catch {
+    return null
+  }
+}
+
+/** @param {Session | null} session */
+export function saveSession(session) {
+  if (session) localStorage.setItem(storageKey, JSON.stringify(session))
+  else localStorage.removeItem(storageKey)
+}
+
+/**
+ * Reports whether to offer what only administrators may do. The server checks every call anyway.
+ * @returns {boolean}
+ */
+export function isAdmin() {
+  return currentSession()?.root === true
+}

@@ -1,0 +1,58 @@
+// The types that pages share. The messages are those of internal/api/atoll.proto, as JSON.
+
+/**
+ * What a page gets. It draws into root, and its promise resolves once it has drawn.
+ * @typedef {object} PageContext
+ * @property {HTMLElement} root
+ * @property {AbortSignal} signal aborted when the user leaves
+ * @property {string} argument what follows "#page/", decoded
+ * @property {string} rawArgument the same, still percent-encoded
+ * @property {URLSearchParams} params what follows "?"
+ * @property {(path: string) => void} setSection marks an item of the navigation, such as "db"
+ */
+
+/** @typedef {(context: PageContext) => Promise<void>} Page */
+/** @typedef {'volume' | 'fs' | 'db'} Kind */
+/** @typedef {{rate?: string, burst?: string, burstSeconds?: string}} Limit */
+
+/**
+ * @typedef {object} Medium
+ * @property {string} id
+ * @property {string} name
+ * @property {Kind} kind
+ * @property {string} created
+ * @property {string} [owner]
+ * @property {string} [description]
+ * @property {string} [sizeBytes]
+ * @property {string} [mappedBytes]
+ * @property {string} [rawBytes]
+ * @property {string} [quotaBytes]
+ * @property {string} [redundancy]
+ * @property {string} [schedule]
+ * @property {string} [parent]
+ * @property {string} [server]
+ * @property {number} [versions]
+ * @property {number} [connections]
+ * @property {number} [shortSegments]
+ * @property {boolean} [open]
+ * @property {string[]} [urls]
+ * @property {Record<string, Limit | undefined>} [limits]
+ */
+
+/**
+ * @typedef {object} Version
+ * @property {string} number
+ * @property {string} time
+ * @property {string} [name]
+ * @property {string} [memo]
+ * @property {string} [parent]
+ * @property {string} [usedBytes]
+ * @property {boolean} [last]
+ * @property {boolean} [release]
+ * @property {boolean} [protected]
+ * @property {boolean} [deleting]
+ * @property {boolean} [internal]
+ * @property {string[]} [children]
+ */
+
+export {}

@@ -1,0 +1,58 @@
+// The console's pages. Their addresses are "#PATH" and "#PATH/ARGUMENT", and never change.
+import { events, home, nodes, settings, trash, users } from '../cluster.js'
+import { files } from '../files.js'
+import { media, medium } from '../media.js'
+
+/**
+ * @typedef {object} Route
+ * @property {string} path
+ * @property {string} title
+ * @property {import('../lib/types.js').Page} page
+ * @property {boolean} [adminOnly]
+ * @property {string} [group] puts it into the navigation, under this heading
+ * @property {string} [key] "g" and this key lead to it
+ * @property {string} [icon] an SVG path in a square of 16
+ */
+
+/** @type {Route[]} */
+export const routes = [
+  {
+    path: '', title: 'Overview', group: '', key: 'o', icon: 'M2 13.5h12M4 11V8M8 11V3M12 11V6',
+    page: ({ root, signal }) => home(root, signal),
+  },
+  {
+    path: 'volumes', title: 'Volumes', group: 'Storage', key: 'v', icon: 'M2 9l2-6h8l2 6v4H2zM2 9h12M11 11h.5',
+    page: ({ root, signal }) => media(root, signal, 'volume'),
+  },
+  {
+    path: 'fs', title: 'File systems', group: 'Storage', key: 'f', icon: 'M2 3h4l2 2h6v8H2z',
+    page: ({ root, signal }) => media(root, signal, 'fs'),
+  },
+  {
+    path: 'db', title: 'Databases', group: 'Storage', key: 'd', icon: 'M3 4a5 2 0 1 0 10 0A5 2 0 1 0 3 4v8a5 2 0 0 0 10 0V4M3 8a5 2 0 0 0 10 0',
+    page: ({ root, signal }) => media(root, signal, 'db'),
+  },
+  {
+    path: 'trash', title: 'Trash', group: 'Storage', key: 't', icon: 'M2.5 4h11M6 4V2h4v2M4 4l.5 10h7l.5-10',
+    page: ({ root, signal }) => trash(root, signal),
+  },
+  {
+    path: 'nodes', title: 'Nodes', group: 'Cluster', key: 'n', icon: 'M2 2.5h12v4.5H2zM2 9h12v4.5H2zM4.5 4.75h.5M4.5 11.25h.5', adminOnly: true,
+    page: ({ root, signal }) => nodes(root, signal),
+  },
+  {
+    path: 'events', title: 'Events', group: 'Cluster', key: 'e', icon: 'M1.5 8h3l2-5 3 10 2-5h3', adminOnly: true,
+    page: ({ root, signal }) => events(root, signal),
+  },
+  {
+    path: 'users', title: 'Users', group: 'Cluster', key: 'u', icon: 'M8 2a3 3 0 1 0 0 6 3 3 0 0 0 0-6M2.5 14c0-5 11-5 11 0', adminOnly: true,
+    page: ({ root, signal }) => users(root, signal),
+  },
+  {
+    path: 'settings', title: 'Settings', group: 'Cluster', key: 's', icon: 'M2 5h12M2 11h12M6 3v4M10 9v4', adminOnly: true,
+    page: ({ root, signal }) => settings(root, signal),
+  },
+  { path: 'account', title: 'Your account', page: ({ root, signal }) => users(root, signal) },
+  { path: 'medium', title: 'Medium', page: ({ root, signal, argument }) => medium(root, signal, argument) },
+  { path: 'files', title: 'Files', page: ({ root, signal, argument }) => files(root, signal, argument) },
+]
