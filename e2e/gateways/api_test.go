@@ -53,7 +53,7 @@ func (c apiClient) get(ctx context.Context) (value string, err error) {
 func (c apiClient) close() { c.Close() }
 
 // publicRPCs address no medium, and any user may call them.
-var publicRPCs = []protoreflect.Name{"GetStatus", "ListNodes", "Diagnose", "Join", "ListVolumes", "ListTrash", "ListUsers", "ListTasks"}
+var publicRPCs = []protoreflect.Name{"GetStatus", "ListNodes", "Diagnose", "Join", "ParseQuantity", "ListVolumes", "ListTrash", "ListUsers", "ListTasks"}
 
 // operations has each RPC of each service, with the medium in every field that can name one.
 func (apiDriver) operations(t *testing.T, at target) (all []operation) {

@@ -308,7 +308,7 @@ func kindOf(ctx context.Context) string {
 }
 
 // looks are the first words of calls that change nothing that is worth a note.
-var looks = []string{"get", "list", "diagnose", "check", "diff", "keep", "authenticate", "join"}
+var looks = []string{"get", "list", "diagnose", "check", "diff", "keep", "authenticate", "join", "parse"}
 
 // inWords turns "/atoll.v1.VolumeService/DeleteVolume" into "delete volume", and
 // tells whether the call changes something.

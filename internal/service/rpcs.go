@@ -46,6 +46,7 @@ func allRPCs() []rpc {
 		{procedure: rpcs.ClusterServiceGetStatusProcedure, who: users},
 		{procedure: rpcs.ClusterServiceListNodesProcedure, who: users},
 		{procedure: rpcs.ClusterServiceDiagnoseProcedure, who: users},
+		{procedure: rpcs.ClusterServiceParseQuantityProcedure, who: users},
 		{procedure: rpcs.ClusterServiceJoinProcedure, who: anyone}, // it carries a token of its own
 		{procedure: rpcs.ClusterServiceSetNodeProcedure, who: admins},
 		{procedure: rpcs.ClusterServiceAddDiskProcedure, who: admins},

@@ -231,16 +231,8 @@ func (r *rbdCall) size(option string, unit int64) (int64, error) {
 			return n * unit, nil
 		}
 	}
-	suffix := strings.TrimLeft(text, "0123456789.")
-	if strings.EqualFold(suffix, "e") {
-		text = strings.TrimSuffix(text, suffix) + "P"
-		n, err := client.ParseSize(text)
-		if err == nil && n < 1<<52 {
-			return n << 10, nil
-		}
-	}
 	n, err := client.ParseSize(text)
-	if err != nil {
+	if err != nil || strings.Trim(strings.TrimSpace(text), "0123456789.") == "" { // a bare number is never bytes
 		return 0, &rbdFailure{1, fmt.Sprintf("the argument for option '--%s' is invalid", option)}
 	}
 	return n, nil

@@ -84,6 +84,9 @@ const (
 	ClusterServiceCreateTokenProcedure = "/atoll.v1.ClusterService/CreateToken"
 	// ClusterServiceJoinProcedure is the fully-qualified name of the ClusterService's Join RPC.
 	ClusterServiceJoinProcedure = "/atoll.v1.ClusterService/Join"
+	// ClusterServiceParseQuantityProcedure is the fully-qualified name of the ClusterService's
+	// ParseQuantity RPC.
+	ClusterServiceParseQuantityProcedure = "/atoll.v1.ClusterService/ParseQuantity"
 	// MemberServiceListControllersProcedure is the fully-qualified name of the MemberService's
 	// ListControllers RPC.
 	MemberServiceListControllersProcedure = "/atoll.v1.MemberService/ListControllers"
@@ -296,6 +299,8 @@ type ClusterServiceClient interface {
 	CreateToken(context.Context, *connect.Request[atollv1.CreateTokenRequest]) (*connect.Response[atollv1.CreateTokenResponse], error)
 	// Join admits a server: the token is the only credential it has yet.
 	Join(context.Context, *connect.Request[atollv1.JoinRequest]) (*connect.Response[atollv1.JoinResponse], error)
+	// ParseQuantity reads a size, a rate or a duration as the command line does.
+	ParseQuantity(context.Context, *connect.Request[atollv1.ParseQuantityRequest]) (*connect.Response[atollv1.ParseQuantityResponse], error)
 }
 
 // NewClusterServiceClient constructs a client for the atoll.v1.ClusterService service. By default,
@@ -357,19 +362,26 @@ func NewClusterServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(clusterServiceMethods.ByName("Join")),
 			connect.WithClientOptions(opts...),
 		),
+		parseQuantity: connect.NewClient[atollv1.ParseQuantityRequest, atollv1.ParseQuantityResponse](
+			httpClient,
+			baseURL+ClusterServiceParseQuantityProcedure,
+			connect.WithSchema(clusterServiceMethods.ByName("ParseQuantity")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
 // clusterServiceClient implements ClusterServiceClient.
 type clusterServiceClient struct {
-	getStatus   *connect.Client[atollv1.GetStatusRequest, atollv1.GetStatusResponse]
-	listNodes   *connect.Client[atollv1.ListNodesRequest, atollv1.ListNodesResponse]
-	setNode     *connect.Client[atollv1.SetNodeRequest, atollv1.Node]
-	addDisk     *connect.Client[atollv1.AddDiskRequest, atollv1.Node]
-	getConfig   *connect.Client[atollv1.GetConfigRequest, atollv1.GetConfigResponse]
-	diagnose    *connect.Client[atollv1.DiagnoseRequest, atollv1.DiagnoseResponse]
-	createToken *connect.Client[atollv1.CreateTokenRequest, atollv1.CreateTokenResponse]
-	join        *connect.Client[atollv1.JoinRequest, atollv1.JoinResponse]
+	getStatus     *connect.Client[atollv1.GetStatusRequest, atollv1.GetStatusResponse]
+	listNodes     *connect.Client[atollv1.ListNodesRequest, atollv1.ListNodesResponse]
+	setNode       *connect.Client[atollv1.SetNodeRequest, atollv1.Node]
+	addDisk       *connect.Client[atollv1.AddDiskRequest, atollv1.Node]
+	getConfig     *connect.Client[atollv1.GetConfigRequest, atollv1.GetConfigResponse]
+	diagnose      *connect.Client[atollv1.DiagnoseRequest, atollv1.DiagnoseResponse]
+	createToken   *connect.Client[atollv1.CreateTokenRequest, atollv1.CreateTokenResponse]
+	join          *connect.Client[atollv1.JoinRequest, atollv1.JoinResponse]
+	parseQuantity *connect.Client[atollv1.ParseQuantityRequest, atollv1.ParseQuantityResponse]
 }
 
 // GetStatus calls atoll.v1.ClusterService.GetStatus.
@@ -412,6 +424,11 @@ func (c *clusterServiceClient) Join(ctx context.Context, req *connect.Request[at
 	return c.join.CallUnary(ctx, req)
 }
 
+// ParseQuantity calls atoll.v1.ClusterService.ParseQuantity.
+func (c *clusterServiceClient) ParseQuantity(ctx context.Context, req *connect.Request[atollv1.ParseQuantityRequest]) (*connect.Response[atollv1.ParseQuantityResponse], error) {
+	return c.parseQuantity.CallUnary(ctx, req)
+}
+
 // ClusterServiceHandler is an implementation of the atoll.v1.ClusterService service.
 type ClusterServiceHandler interface {
 	// GetStatus sums up health, capacity, nodes and media.
@@ -432,6 +449,8 @@ type ClusterServiceHandler interface {
 	CreateToken(context.Context, *connect.Request[atollv1.CreateTokenRequest]) (*connect.Response[atollv1.CreateTokenResponse], error)
 	// Join admits a server: the token is the only credential it has yet.
 	Join(context.Context, *connect.Request[atollv1.JoinRequest]) (*connect.Response[atollv1.JoinResponse], error)
+	// ParseQuantity reads a size, a rate or a duration as the command line does.
+	ParseQuantity(context.Context, *connect.Request[atollv1.ParseQuantityRequest]) (*connect.Response[atollv1.ParseQuantityResponse], error)
 }
 
 // NewClusterServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -489,6 +508,12 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 		connect.WithSchema(clusterServiceMethods.ByName("Join")),
 		connect.WithHandlerOptions(opts...),
 	)
+	clusterServiceParseQuantityHandler := connect.NewUnaryHandler(
+		ClusterServiceParseQuantityProcedure,
+		svc.ParseQuantity,
+		connect.WithSchema(clusterServiceMethods.ByName("ParseQuantity")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/atoll.v1.ClusterService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case ClusterServiceGetStatusProcedure:
@@ -507,6 +532,8 @@ func NewClusterServiceHandler(svc ClusterServiceHandler, opts ...connect.Handler
 			clusterServiceCreateTokenHandler.ServeHTTP(w, r)
 		case ClusterServiceJoinProcedure:
 			clusterServiceJoinHandler.ServeHTTP(w, r)
+		case ClusterServiceParseQuantityProcedure:
+			clusterServiceParseQuantityHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -546,6 +573,10 @@ func (UnimplementedClusterServiceHandler) CreateToken(context.Context, *connect.
 
 func (UnimplementedClusterServiceHandler) Join(context.Context, *connect.Request[atollv1.JoinRequest]) (*connect.Response[atollv1.JoinResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.Join is not implemented"))
+}
+
+func (UnimplementedClusterServiceHandler) ParseQuantity(context.Context, *connect.Request[atollv1.ParseQuantityRequest]) (*connect.Response[atollv1.ParseQuantityResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.ClusterService.ParseQuantity is not implemented"))
 }
 
 // MemberServiceClient is a client for the atoll.v1.MemberService service.

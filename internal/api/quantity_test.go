@@ -1,0 +1,34 @@
+package api
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+func TestParseQuantity(t *testing.T) {
+	type request = atollv1.ParseQuantityRequest
+	type response = atollv1.ParseQuantityResponse
+	_, _, c := serve(t, Options{Backend: &fakeBackend{}, Token: "secret"})
+	for in, want := range map[*request]*response{
+		{Size: "10GB"}: {Bytes: 1e10, VolumeBytes: 1e10 + 3072},
+		{Size: "+1 GiB", CurrentBytes: proto.Int64(1 << 30)}: {Bytes: 2 << 30, VolumeBytes: 2 << 30},
+		{Rate: "50 MiB/s"}:           {Bytes: 50 << 20},
+		{Duration: "1d12h"}:          {Duration: durationpb.New(36 * time.Hour)},
+		{Size: "+1G"}:                nil,
+		{Size: "1G", Duration: "1h"}: nil,
+		{}:                           nil,
+	} {
+		got, err := c.Cluster.ParseQuantity(t.Context(), connect.NewRequest(in))
+		if want == nil && !errors.Is(err, atoll.ErrInvalid) || want != nil && (err != nil || !proto.Equal(got.Msg, want)) {
+			t.Errorf("%v: %v, %v; want %v", in, got, err, want)
+		}
+	}
+}
