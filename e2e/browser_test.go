@@ -126,7 +126,10 @@ func (b *browser) expectRefusals(expect bool) {
 }
 
 // run runs a subtest, which begins logged in as root in a wide window.
-func (b *browser) run(name string, test func(*browser)) {
+func (b *browser) run(name string, test func(*browser)) { b.runAs("root", name, test) }
+
+// runAs is run for root or for plainUser.
+func (b *browser) runAs(user, name string, test func(*browser)) {
 	outer, s := b.t, b.s
 	defer func() { b.t, b.s, s.t = outer, s, outer }()
 	outer.Run(name, func(t *testing.T) {
@@ -142,7 +145,11 @@ func (b *browser) run(name string, test func(*browser)) {
 		if b.eval("location.origin", &origin); origin != b.origin() {
 			b.load("")
 		}
-		b.logInAsRoot()
+		if user == "root" {
+			b.logInAsRoot()
+		} else if b.user() != user {
+			b.logIn(user, plainPassword)
+		}
 		test(b)
 		b.eval("0", nil) // events that are on their way arrive before the answer
 	})
@@ -182,7 +189,7 @@ func (b *browser) eval(expression string, out any) {
 
 // js writes values as the arguments of a JavaScript call.
 func js(values ...any) string {
-	text, _ := json.Marshal(values) // only strings, numbers and their slices are passed
+	text, _ := json.Marshal(values) // the tests pass only plain data
 	return string(text[1 : len(text)-1])
 }
 
@@ -206,7 +213,7 @@ func (b *browser) repeat(call string) {
 		}
 		if len(faults) > 0 || time.Since(begin) > browserPatience() {
 			var page string
-			_ = b.tryEval("location.hash + '\\n' + document.body.innerText.slice(0, 3000)", &page) // only to explain
+			_ = b.tryEval("location.hash + '\\n' + [...document.querySelectorAll('dialog, #corner, main')].map(e => e.innerText).join(' | ').replace(/\\s+/g, ' ').slice(0, 3000)", &page) // only to explain
 			b.t.Fatalf("%s: %s\n%s\nThe page: %s", call, obstacle, strings.Join(faults, "\n"), page)
 		}
 	}
@@ -224,7 +231,7 @@ func browserPatience() time.Duration {
 // open goes to an address such as "#volumes", and waits until its page has been drawn anew.
 func (b *browser) open(address string) {
 	b.t.Helper()
-	b.eval(fmt.Sprintf(`history.pushState(null, '', %s); dispatchEvent(new Event('hashchange'))`, js(address)), nil)
+	b.eval(fmt.Sprintf(`forgetMessages(); history.pushState(null, '', %s); dispatchEvent(new Event('hashchange'))`, js(address)), nil)
 	b.step("loaded", address)
 }
 
@@ -356,6 +363,7 @@ func (b *browser) resize(width int) {
 // as NAME-WIDTH-THEME.png.
 func (b *browser) look(name string) {
 	b.t.Helper()
+	b.eval(`document.querySelector('#toasts')?.replaceChildren()`, nil)
 	for _, width := range []int{phoneWidth, desktopWidth} {
 		b.resize(width)
 		b.until(fmt.Sprintf("innerWidth === %d", width))

@@ -21,6 +21,55 @@ func TestConsole(t *testing.T) {
 
 	b.run("empty", consoleEmpty) // first, while there are no media
 	b.run("login", consoleLogin)
+	b.run("keyboard", consoleKeyboard)
+	b.run("users", consoleUsers)
+	b.run("rights", consoleRights)
+	b.run("administration", consoleAdministration)
+	b.run("lists", consoleLongList)
+	b.run("connect", consoleConnect)
+	b.run("names", consoleOddNames)
+	b.run("algorithms", consoleAlgorithms)
+	for _, user := range []string{"root", plainUser} {
+		b.runAs(user, "volume-"+user, consoleVolume)
+		b.runAs(user, "bulk-"+user, consoleBulk)
+		b.runAs(user, "files-"+user, consoleFiles)
+		b.runAs(user, "history-"+user, consoleFileHistory)
+	}
+	b.run("events", consoleEvents)
+	b.run("busy", func(b *browser) { lookAtAllPages(b, "busy") })
+}
+
+// call makes a call of the control API as the browser's user, and decodes the answer into out
+// unless that is nil.
+func (b *browser) call(procedure string, request params, out any) {
+	b.t.Helper()
+	b.eval(fmt.Sprintf(`import('/web/lib/api.js').then(api => api.call(%s))`, js(procedure, request)), out)
+}
+
+// create creates a medium that the browser's user owns.
+func (b *browser) create(kind, name string) {
+	b.t.Helper()
+	request := params{"kind": kind, "name": name}
+	if kind == "volume" {
+		request["sizeBytes"] = 64 << 20
+	}
+	b.call("VolumeService/CreateVolume", request, nil)
+}
+
+// putFile stores a file. Its address is NAME:/PATH, percent-encoded.
+func (b *browser) putFile(address, content string) {
+	b.t.Helper()
+	b.eval(fmt.Sprintf(`import('/web/lib/api.js').then(api => api.request(%s))`, js("PUT", "/fs/"+address+"?parents", params{"body": content})), nil)
+}
+
+// wantFile checks what a link to a file leads to. An empty want means that there is no such file.
+func (b *browser) wantFile(address, want string) {
+	b.t.Helper()
+	var got string
+	b.eval(fmt.Sprintf(`fetch(%s).then(r => r.status === 404 ? '' : r.text())`, js("/fs/"+address)), &got)
+	if got != want {
+		b.t.Errorf("%s has %q, want %q", address, got, want)
+	}
 }
 
 func (s *server) addUser(name, password string) {

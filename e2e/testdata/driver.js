@@ -29,6 +29,18 @@
     return ''
   }
 
+  // A message leaves the screen after some seconds, which a slow test could miss: all are remembered
+  // until forgetMessages.
+  let messages = []
+  new MutationObserver(changes => {
+    for (const { target, addedNodes } of changes) {
+      if (target.id === 'toasts') messages.push(...[...addedNodes].map(node => node.textContent))
+    }
+  }).observe(document, { childList: true, subtree: true })
+  globalThis.forgetMessages = () => { messages = [] }
+
+  const leaving = () => (document.querySelector('#page > .page')?.dataset.address ?? location.hash) !== location.hash
+
   const steps = {
     loaded(address) {
       const page = document.querySelector('#page > .page:not([aria-busy])')
@@ -38,7 +50,7 @@
     see(selector, texts, wanted) {
       const parts = [...document.querySelectorAll(selector)]
       if (parts.length === 0 && wanted) return `no ${selector}`
-      const shown = tidy(parts.map(part => part.innerText ?? part.textContent).join(' '))
+      const shown = tidy(parts.map(part => part.innerText ?? part.textContent).concat(selector === 'body' ? messages : []).join(' '))
       const wrong = texts.filter(text => shown.includes(text) !== wanted)
       return wrong.length === 0 ? '' : `${selector} ${wanted ? 'lacks' : 'still has'} ${JSON.stringify(wrong)}`
     },
@@ -65,7 +77,7 @@
   // Repeats a step until it is done or the time is up, and returns its last answer.
   globalThis.repeatStep = async (milliseconds, step) => {
     for (const end = performance.now() + milliseconds; ;) {
-      const obstacle = step(steps)
+      const obstacle = leaving() ? 'the page is about to change' : step(steps)
       if (!obstacle || performance.now() > end) return obstacle
       await new Promise(resolve => setTimeout(resolve, 25))
     }

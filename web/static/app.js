@@ -12,7 +12,7 @@ import { applyTheme } from './shell/theme.js'
 
 const main = h('main', { id: 'page', tabindex: '-1' })
 
-/** @type {string | undefined} the token of the session that the frame was drawn for */
+/** @type {string | undefined} whom the frame was drawn for */
 let drawnFor
 
 /** @param {string} [reason] */
@@ -27,8 +27,8 @@ function showLogin(reason = '') {
 function show() {
   const session = currentSession()
   if (!session) return showLogin()
-  if (session.token !== drawnFor) fill(document.body, frame(main, logOut))
-  drawnFor = session.token
+  if (session.user !== drawnFor) fill(document.body, frame(main, logOut))
+  drawnFor = session.user
   showPage(main)
 }
 
@@ -56,7 +56,7 @@ addEventListener(sessionEnded, () => {
 })
 addEventListener('storage', () => { // another tab logged in or out, or chose a theme
   applyTheme()
-  if (currentSession()?.token !== drawnFor) show()
+  if (currentSession()?.user !== drawnFor) show()
 })
 setInterval(refreshTimes, 30_000)
 applyTheme()

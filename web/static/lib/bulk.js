@@ -33,7 +33,7 @@ export function shortList(lines) {
  * @returns {Promise<Item[]>} the items that are done
  */
 export async function askForEach({ items, label, each, ...question }) {
-  const body = h('div', {}, shortList(items.map(label)))
+  const body = h('div', {}, items.length > 1 && shortList(items.map(label)))
   /** @type {Set<Item>} */
   const done = new Set()
 
@@ -41,17 +41,18 @@ export async function askForEach({ items, label, each, ...question }) {
     const failures = []
     for (const item of items.filter(item => !done.has(item))) {
       if (!body.isConnected) break
-      fill(body, h('p', {}, label(item)), bar([(done.size + failures.length) / items.length, '']))
+      if (items.length > 1) fill(body, h('p', {}, label(item)), bar([(done.size + failures.length) / items.length, '']))
       try {
         await each(item, values)
         done.add(item)
       } catch (error) {
+        if (items.length === 1) throw error
         failures.push(`${label(item)}: ${explain(error)}`)
       }
     }
-    fill(body, shortList(failures))
+    fill(body, failures.length > 0 && shortList(failures))
     if (failures.length > 0) throw new UserError(`${failures.length} of ${items.length} failed.`)
   }
-  await ask({ ...question, body, run, stoppable: true })
+  await ask({ ...question, body, run, stoppable: items.length > 1 })
   return [...done]
 }

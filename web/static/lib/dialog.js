@@ -21,6 +21,7 @@ import { select } from './widgets.js'
  * @property {string} [note]
  * @property {import('./dom.js').Child} [body] shown below the note
  * @property {Array<Field | false>} [fields]
+ * @property {boolean} [columns] puts the fields into two columns
  * @property {string} [button]
  * @property {boolean} [danger]
  * @property {boolean} [stoppable] run stops when the dialog closes; otherwise its work goes on
@@ -51,7 +52,7 @@ function fieldElement({ name, label, value = '', type = 'text', options, placeho
  * @param {Question} question
  * @returns {Promise<boolean>} once it is closed: whether run succeeded
  */
-export function ask({ title, note, body, fields = [], button = 'Save', danger, stoppable, run }) {
+export function ask({ title, note, body, fields = [], columns, button = 'Save', danger, stoppable, run }) {
   return new Promise(resolve => {
     const problem = h('p', { class: 'error', role: 'alert' })
     const submit = h('button', { class: danger ? 'main danger' : 'main' }, button)
@@ -87,7 +88,7 @@ export function ask({ title, note, body, fields = [], button = 'Save', danger, s
       h('h2', {}, title),
       note && h('p', { class: 'soft' }, note),
       body,
-      fields.map(field => field && fieldElement(field)),
+      h('div', { class: columns ? 'fields two' : 'fields' }, fields.map(field => field && fieldElement(field))),
       problem,
       h('div', { class: 'row' }, cancel, run && submit))
     const dialog = h('dialog', { 'aria-label': title, onclose }, form)

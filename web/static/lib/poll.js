@@ -3,18 +3,18 @@ import { h } from './dom.js'
 import { explain, isAbort } from './toast.js'
 
 /**
- * Runs load now, and then repeatedly until signal is aborted, but not while the tab is hidden. The
- * first run's error is thrown. A later one shows as a banner until a run succeeds.
+ * Runs load at start, and then repeatedly until signal is aborted, but not while the tab is hidden,
+ * and never twice at once. start throws the first run's error. A later one shows as a banner until a
+ * run succeeds. refresh runs load out of turn.
  * @param {number} seconds between runs; longer after a slow run, to spare the server
  * @param {AbortSignal} signal
  * @param {() => Promise<void>} load
- * @returns {Promise<() => Promise<void>>} a function that runs load again, after a run in progress
+ * @returns {{start: () => Promise<void>, refresh: () => Promise<void>}}
  */
-export async function poll(seconds, signal, load) {
+export function poller(seconds, signal, load) {
   const banner = h('p', { class: 'banner warn stale', role: 'alert' })
   signal.addEventListener('abort', () => banner.remove())
-  let running = load()
-  await running
+  let running = Promise.resolve()
 
   const attempt = async () => {
     if (signal.aborted) return
@@ -27,12 +27,28 @@ export async function poll(seconds, signal, load) {
       document.querySelector('#banners')?.append(banner)
     }
   }
-  const refresh = () => (running = running.then(attempt))
+  const refresh = () => (running = running.then(attempt, attempt))
   const tick = async () => {
     const started = performance.now()
     if (!document.hidden) await refresh()
-    if (!signal.aborted) setTimeout(tick, Math.max(seconds * 1000, 10 * (performance.now() - started)))
+    if (!signal.aborted) setTimeout(tick, Math.max(seconds * 1000, 4 * (performance.now() - started)))
   }
-  setTimeout(tick, seconds * 1000)
+  const start = async () => {
+    await (running = running.then(load))
+    setTimeout(tick, seconds * 1000)
+  }
+  return { start, refresh }
+}
+
+/**
+ * Starts a poller.
+ * @param {number} seconds
+ * @param {AbortSignal} signal
+ * @param {() => Promise<void>} load
+ * @returns {Promise<() => Promise<void>>} its refresh
+ */
+export async function poll(seconds, signal, load) {
+  const { start, refresh } = poller(seconds, signal, load)
+  await start()
   return refresh
 }

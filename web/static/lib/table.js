@@ -19,7 +19,7 @@ import { button } from './widgets.js'
 /**
  * @template Row
  * @typedef {object} TableOptions
- * @property {[string, string]} noun for one row and for several
+ * @property {[string, string]} [noun] for one row and for several; the footer counts them
  * @property {Array<Column<Row> | false>} columns
  * @property {(row: Row) => string} key identifies a row
  * @property {Child} empty shown while there are no rows
@@ -50,8 +50,8 @@ export class Table {
   #selectAll = h('input', { type: 'checkbox', 'aria-label': 'Select all', onchange: () => this.#toggleAll() })
   #bulkBar = h('div', { class: 'bulk' })
   #body = h('tbody')
-  #grid = h('table')
-  #notice = h('div', { class: 'empty' })
+  #grid = h('table', { hidden: true })
+  #notice = h('div', { class: 'empty' }, 'Loading…')
   #footer = h('footer', { class: 'pager' })
 
   /** @param {TableOptions<Row>} options */
@@ -80,6 +80,11 @@ export class Table {
   /** @returns {Row[]} the rows that pass the filter, in the order shown */
   get matches() {
     return this.#matches
+  }
+
+  /** @returns {Row[]} the rows on the screen */
+  get visible() {
+    return this.#matches.slice(this.#page * pageSize, (this.#page + 1) * pageSize)
   }
 
   /** @param {Column<Row>} column */
@@ -132,10 +137,9 @@ export class Table {
   #show(page) {
     const total = this.#matches.length
     this.#page = Math.max(0, Math.min(page, Math.ceil(total / pageSize) - 1))
-    const first = this.#page * pageSize
-    this.#drawRows(this.#matches.slice(first, first + pageSize))
+    this.#drawRows(this.visible)
     this.#drawSelection()
-    this.#drawFooter(first, total)
+    this.#drawFooter(this.#page * pageSize, total)
     this.columns.forEach((column, i) => {
       this.headers[i].ariaSort = column !== this.sortColumn ? null : this.descending ? 'descending' : 'ascending'
     })
@@ -199,8 +203,9 @@ export class Table {
    * @param {number} total
    */
   #drawFooter(first, total) {
-    const amount = plural(total, ...this.options.noun)
-    if (total <= pageSize) return update(this.#footer, total > 0 && h('span', {}, amount))
+    const { noun } = this.options
+    const amount = plural(total, noun?.[0] ?? 'row', noun?.[1])
+    if (total <= pageSize) return update(this.#footer, noun && total > 0 && h('span', {}, amount))
     const last = Math.min(total, first + pageSize)
     const previous = button('Previous', () => this.#show(this.#page - 1))
     const next = button('Next', () => this.#show(this.#page + 1))

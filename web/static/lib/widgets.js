@@ -67,11 +67,11 @@ export function pill(text, tone = 'soft') {
 
 /**
  * A list of labelled values. Those that are empty are left out.
- * @param {Array<[string, Child]>} pairs
+ * @param {Array<[string, Child] | false>} pairs
  * @returns {HTMLElement}
  */
 export function facts(pairs) {
-  const shown = pairs.filter(([, value]) => value || value === 0)
+  const shown = pairs.filter(pair => !!pair).filter(([, value]) => value || value === 0)
   return h('dl', { class: 'facts' }, shown.map(([label, value]) => [h('dt', {}, label), h('dd', {}, value)]))
 }
 

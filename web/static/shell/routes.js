@@ -1,7 +1,12 @@
 // The console's pages. Their addresses are "#PATH" and "#PATH/ARGUMENT", and never change.
-import { events, home, nodes, settings, trash, users } from '../cluster.js'
-import { files } from '../files.js'
-import { media, medium } from '../media.js'
+import { home, nodes } from '../cluster.js'
+import { eventsPage } from '../pages/events.js'
+import { filesPage } from '../pages/files/page.js'
+import { mediaPage } from '../pages/media/list.js'
+import { mediumPage } from '../pages/medium/page.js'
+import { settingsPage } from '../pages/settings.js'
+import { trashPage } from '../pages/trash.js'
+import { accountPage, usersPage } from '../pages/users.js'
 
 /**
  * @typedef {object} Route
@@ -22,19 +27,19 @@ export const routes = [
   },
   {
     path: 'volumes', title: 'Volumes', group: 'Storage', key: 'v', icon: 'M2 9l2-6h8l2 6v4H2zM2 9h12M11 11h.5',
-    page: ({ root, signal }) => media(root, signal, 'volume'),
+    page: mediaPage('volume'),
   },
   {
     path: 'fs', title: 'File systems', group: 'Storage', key: 'f', icon: 'M2 3h4l2 2h6v8H2z',
-    page: ({ root, signal }) => media(root, signal, 'fs'),
+    page: mediaPage('fs'),
   },
   {
     path: 'db', title: 'Databases', group: 'Storage', key: 'd', icon: 'M3 4a5 2 0 1 0 10 0A5 2 0 1 0 3 4v8a5 2 0 0 0 10 0V4M3 8a5 2 0 0 0 10 0',
-    page: ({ root, signal }) => media(root, signal, 'db'),
+    page: mediaPage('db'),
   },
   {
     path: 'trash', title: 'Trash', group: 'Storage', key: 't', icon: 'M2.5 4h11M6 4V2h4v2M4 4l.5 10h7l.5-10',
-    page: ({ root, signal }) => trash(root, signal),
+    page: trashPage,
   },
   {
     path: 'nodes', title: 'Nodes', group: 'Cluster', key: 'n', icon: 'M2 2.5h12v4.5H2zM2 9h12v4.5H2zM4.5 4.75h.5M4.5 11.25h.5', adminOnly: true,
@@ -42,17 +47,17 @@ export const routes = [
   },
   {
     path: 'events', title: 'Events', group: 'Cluster', key: 'e', icon: 'M1.5 8h3l2-5 3 10 2-5h3', adminOnly: true,
-    page: ({ root, signal }) => events(root, signal),
+    page: eventsPage,
   },
   {
     path: 'users', title: 'Users', group: 'Cluster', key: 'u', icon: 'M8 2a3 3 0 1 0 0 6 3 3 0 0 0 0-6M2.5 14c0-5 11-5 11 0', adminOnly: true,
-    page: ({ root, signal }) => users(root, signal),
+    page: usersPage,
   },
   {
     path: 'settings', title: 'Settings', group: 'Cluster', key: 's', icon: 'M2 5h12M2 11h12M6 3v4M10 9v4', adminOnly: true,
-    page: ({ root, signal }) => settings(root, signal),
+    page: settingsPage,
   },
-  { path: 'account', title: 'Your account', page: ({ root, signal }) => users(root, signal) },
-  { path: 'medium', title: 'Medium', page: ({ root, signal, argument }) => medium(root, signal, argument) },
-  { path: 'files', title: 'Files', page: ({ root, signal, argument }) => files(root, signal, argument) },
+  { path: 'account', title: 'Your account', page: accountPage },
+  { path: 'medium', title: 'Medium', page: mediumPage },
+  { path: 'files', title: 'Files', page: filesPage },
 ]

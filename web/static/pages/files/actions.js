@@ -1,0 +1,116 @@
+// The dialogs that change files.
+import { request, UserError } from '../../lib/api.js'
+import { askForEach } from '../../lib/bulk.js'
+import { ask } from '../../lib/dialog.js'
+import { plural } from '../../lib/format.js'
+import { toast } from '../../lib/toast.js'
+import { fileURL } from './gateway.js'
+import { encodePath, fileCommand, join, showPath } from './paths.js'
+
+/** @typedef {import('./gateway.js').Entry} Entry */
+
+/**
+ * A directory of a file system, or of one of its versions.
+ * @typedef {object} Place
+ * @property {string} medium
+ * @property {string} version "" for the current state
+ * @property {string} name NAME or NAME@VERSION
+ * @property {string} path
+ */
+
+/** @param {Entry} entry */
+const label = entry => showPath(entry.path) + (entry.type === 'dir' ? '/' : '')
+
+/** @param {Entry[]} entries */
+const subject = entries => entries.length === 1 ? label(entries[0]) : plural(entries.length, 'item')
+
+/**
+ * @param {string} name as typed
+ * @returns {string} encoded
+ */
+function checkName(name) {
+  if (name.includes('/') || name === '.' || name === '..') throw new UserError('A name cannot contain "/", or be "." or "..".')
+  return encodePath(name)
+}
+
+/**
+ * @param {Place} place
+ * @returns {Promise<boolean>}
+ */
+export function makeDirectory({ medium, path }) {
+  return ask({
+    title: 'New directory',
+    button: 'Create',
+    fields: [{ name: 'name', label: 'Name' }],
+    run: async ({ name }) => {
+      const directory = join(path, checkName(name))
+      await request('MKCOL', fileURL(medium, directory))
+      toast(`Created ${name}/.`, fileCommand(['fs', 'mkdir'], [medium, directory]))
+    },
+  })
+}
+
+/**
+ * @param {Place} place
+ * @param {Entry} entry
+ * @returns {Promise<boolean>}
+ */
+export function renameEntry({ medium, path }, entry) {
+  return ask({
+    title: `Rename ${label(entry)}`,
+    button: 'Rename',
+    fields: [{ name: 'name', label: 'New name', value: showPath(entry.path) }],
+    run: async ({ name }) => {
+      if (name === showPath(entry.path)) return
+      const from = join(path, entry.path)
+      const to = join(path, checkName(name))
+      await request('MOVE', fileURL(medium, from), { headers: { Destination: fileURL(medium, to), Overwrite: 'F' } })
+      toast(`Renamed ${label(entry)} to ${name}.`, fileCommand(['fs', 'mv'], [medium, from], [medium, to]))
+    },
+  })
+}
+
+/**
+ * @param {Place} place
+ * @param {Entry[]} entries
+ */
+export async function deleteEntries({ medium, path }, entries) {
+  const directories = entries.some(entry => entry.type === 'dir')
+  const deleted = await askForEach({
+    title: `Delete ${subject(entries)}?`,
+    note: `${directories ? 'A directory is deleted with everything in it. ' : ''}Existing versions keep their copies.`,
+    button: 'Delete',
+    danger: true,
+    items: entries,
+    label,
+    each: entry => request('DELETE', fileURL(medium, join(path, entry.path)) + (entry.type === 'dir' ? '?all' : '')),
+  })
+  if (deleted.length === 0) return
+  toast(`Deleted ${subject(deleted)}.`,
+    deleted.length === 1 ? fileCommand(['fs', 'rm', directories ? '-r' : ''], [medium, join(path, deleted[0].path)]) : undefined)
+}
+
+/**
+ * Copies entries of a version back to where they were.
+ * @param {Place} place
+ * @param {string} version
+ * @param {Entry[]} entries
+ */
+export async function restoreEntries({ medium, path }, version, entries) {
+  const source = `${medium}@${version}`
+  const restored = await askForEach({
+    title: `Restore ${subject(entries)} from ${source}?`,
+    note: 'Files of the same name in the current state are replaced. Other files stay.',
+    button: 'Restore',
+    danger: true,
+    items: entries,
+    label,
+    each: entry => {
+      const file = join(path, entry.path)
+      return request('COPY', fileURL(source, file), { headers: { Destination: fileURL(medium, file) } })
+    },
+  })
+  if (restored.length === 0) return
+  toast(`Restored ${subject(restored)} from ${source}.`,
+    restored.length === 1 ? fileCommand(['fs', 'restore'], [source, join(path, restored[0].path)]) : undefined)
+}

@@ -1,0 +1,116 @@
+// The entries of one directory.
+import { UserError } from '../../lib/api.js'
+import { add, h } from '../../lib/dom.js'
+import { bytes } from '../../lib/format.js'
+import { filesLink } from '../../lib/links.js'
+import { menu } from '../../lib/menu.js'
+import { poller } from '../../lib/poll.js'
+import { Table } from '../../lib/table.js'
+import { attempt, button, card, pill, when } from '../../lib/widgets.js'
+import { deleteEntries, makeDirectory, renameEntry, restoreEntries } from './actions.js'
+import { acceptDrops } from './drop.js'
+import { fileURL, maxEntries, readEntries } from './gateway.js'
+import { join, showPath } from './paths.js'
+import { upload } from './upload.js'
+
+/** @typedef {import('./gateway.js').Entry} Entry */
+/** @typedef {import('./actions.js').Place} Place */
+
+/**
+ * @param {Place} place
+ * @param {Entry} entry
+ */
+function nameCell({ name, path }, entry) {
+  const text = showPath(entry.path)
+  const file = join(path, entry.path)
+  if (entry.type === 'dir') return h('a', { class: 'directory', href: filesLink(name, file) }, text + '/')
+  if (entry.type === 'other') return [text, ' ', pill('special file')]
+  return [
+    h('a', { href: fileURL(name, file), target: '_blank', rel: 'noopener' }, text),
+    entry.target && h('span', { class: 'soft' }, ' → ', entry.target),
+  ]
+}
+
+/**
+ * @param {Place} place
+ * @param {() => Promise<void>} refresh
+ * @returns {Table<Entry>}
+ */
+function entryTable(place, refresh) {
+  const restore = (/** @type {Entry[]} */ entries) => restoreEntries(place, place.version, entries)
+  const remove = (/** @type {Entry[]} */ entries) => deleteEntries(place, entries).then(refresh)
+  const actionsCell = (/** @type {Entry} */ entry) => {
+    const download = `${fileURL(place.name, join(place.path, entry.path))}?download`
+    return [
+      entry.type === 'file' && h('a', { class: 'minor', href: download, download: true }, 'Download'),
+      !!place.version && button('Restore…', () => restore([entry]), 'link'),
+      (entry.type === 'file' || !place.version) && menu(showPath(entry.path), () => [
+        entry.type === 'file' && { label: 'Download', run: () => h('a', { href: download, download: true }).click() },
+        !place.version && { label: 'Rename…', run: () => renameEntry(place, entry).then(refresh) },
+        !place.version && { label: 'Delete…', run: () => remove([entry]), danger: true },
+      ]),
+    ]
+  }
+  return new Table(/** @type {import('../../lib/table.js').TableOptions<Entry>} */ ({
+    noun: ['item', 'items'],
+    key: entry => entry.path,
+    label: entry => showPath(entry.path),
+    searchText: entry => showPath(entry.path),
+    sort: 'Name',
+    empty: place.version ? 'This directory was empty.' : 'This directory is empty. Drop files or folders here to upload them.',
+    bulkActions: [place.version ? { label: 'Restore…', run: restore } : { label: 'Delete…', run: remove, danger: true }],
+    columns: [
+      { title: 'Name', class: 'name', sortBy: entry => (entry.type === 'dir' ? 'd ' : 'f ') + showPath(entry.path), cell: entry => nameCell(place, entry) },
+      { title: 'Size', class: 'number', sortBy: entry => entry.type === 'file' ? entry.size : -1, cell: entry => entry.type === 'file' && bytes(entry.size) },
+      { title: 'Modified', class: 'minor', sortBy: entry => Date.parse(entry.time ?? ''), cell: entry => when(entry.time) },
+      { title: 'Mode', class: 'minor', cell: entry => h('span', { class: 'soft mono' }, entry.mode) },
+      { title: 'Actions', class: 'actions', cell: actionsCell },
+    ],
+  }))
+}
+
+/**
+ * @param {HTMLElement} root
+ * @param {HTMLElement} head gets the buttons
+ * @param {Place} place
+ * @param {AbortSignal} signal
+ */
+export async function showDirectory(root, head, place, signal) {
+  const table = entryTable(place, () => refresh())
+  const notice = h('p', { class: 'banner warn', hidden: true })
+  const listing = card(notice, table.element)
+  root.append(listing)
+
+  let missing = false
+  const load = async () => {
+    try {
+      const { entries, truncated } = await readEntries(`${fileURL(place.name, place.path)}?list`, signal)
+      table.setRows(entries)
+      notice.textContent = `Only ${maxEntries.toLocaleString('en')} entries of this directory are shown.`
+      notice.hidden = !truncated
+      missing = false
+    } catch (error) {
+      // The page stays, so that the user can pick another version or go up.
+      if (!(error instanceof UserError) || error.status !== 404) throw error
+      notice.textContent = `There is no directory ${place.name}:/${showPath(place.path)}.`
+      notice.hidden = false
+      missing = true
+    }
+    table.element.hidden = missing
+  }
+  const { start, refresh } = poller(15, signal, load)
+  await (place.version ? load() : start()) // a version does not change
+  if (place.version || missing) return
+
+  const send = (/** @type {import('./upload.js').LocalFile[]} */ files) => upload(place, files).then(refresh)
+  const picker = h('input', {
+    type: 'file', multiple: true, hidden: true,
+    onchange: () => {
+      const files = [...picker.files ?? []].map(file => ({ file, path: file.name }))
+      picker.value = '' // so that the same files can be chosen again
+      attempt(() => send(files))
+    },
+  })
+  add(head, button('New directory…', () => makeDirectory(place).then(refresh)), button('Upload…', () => picker.click(), 'main'), picker)
+  acceptDrops(listing, signal, send)
+}

@@ -1,0 +1,60 @@
+// The files of a file system: now, in a version, or what changed since a version.
+import { add, h } from '../../lib/dom.js'
+import { dateTime } from '../../lib/format.js'
+import { filesLink, mediumLink } from '../../lib/links.js'
+import { findVersion, listVersions, versionLabel } from '../../lib/versions.js'
+import { pageHead, select } from '../../lib/widgets.js'
+import { showChanges } from './changes.js'
+import { showDirectory } from './directory.js'
+import { parseAddress, showPath } from './paths.js'
+
+/** @typedef {import('./actions.js').Place} Place */
+/** @typedef {import('../../lib/types.js').Version} Version */
+
+/**
+ * @param {Place} place
+ * @param {string} query stays in each link
+ */
+function breadcrumbs({ medium, name, path }, query) {
+  const elements = path ? path.split('/') : []
+  return h('span', { class: 'crumbs' },
+    h('a', { class: 'parent', href: mediumLink(medium) }, `Details of ${medium}`),
+    h('a', { href: filesLink(name) + query }, name),
+    elements.map((element, i) => [
+      h('span', { class: 'soft' }, ' / '),
+      h('a', { href: filesLink(name, elements.slice(0, i + 1).join('/')) + query }, showPath(element)),
+    ]))
+}
+
+/**
+ * @param {string} label
+ * @param {string} none the text of the first option
+ * @param {string} prefix of the other options
+ * @param {Version[]} versions
+ * @param {string} chosen
+ * @param {(version: string) => string} link
+ */
+function versionPicker(label, none, prefix, versions, chosen, link) {
+  /** @type {Array<[string, string]>} */
+  const options = versions.map(version => [versionLabel(version), `${prefix} ${versionLabel(version)} (${dateTime(version.time)})`])
+  const version = findVersion(versions, chosen)
+  return select(label, [['', none], ...options], version ? versionLabel(version) : '', value => { location.hash = link(value) })
+}
+
+/** @type {import('../../lib/types.js').Page} */
+export async function filesPage({ root, signal, rawArgument, params, setSection }) {
+  setSection('fs')
+  const { name, path } = parseAddress(rawArgument)
+  const [medium, version = ''] = name.split('@')
+  const place = { medium, version: version === 'cur' ? '' : version, name, path }
+  const since = params.get('since') ?? ''
+  const query = (/** @type {string} */ from) => from ? `?since=${encodeURIComponent(from)}` : ''
+  const { versions } = await listVersions(medium, signal)
+
+  const head = pageHead(breadcrumbs(place, query(since)))
+  const pickers = versions.length > 0 && h('div', { class: 'row pickers' },
+    versionPicker('Version', 'Current state', 'Version', versions, version, to => filesLink(to ? `${medium}@${to}` : medium, path) + query(since)),
+    versionPicker('Compare', 'All files', 'Changes since', versions, since, from => filesLink(name, path) + query(from)))
+  add(root, head, pickers)
+  await (since ? showChanges(root, place, since, signal) : showDirectory(root, head, place, signal))
+}

@@ -1,0 +1,53 @@
+// A medium's figures and settings.
+import { h } from '../../lib/dom.js'
+import { bytes, redundancy } from '../../lib/format.js'
+import { mediumLink } from '../../lib/links.js'
+import { isAdmin } from '../../lib/session.js'
+import { button, facts, when } from '../../lib/widgets.js'
+import { changeQuota, changeRedundancy, resize } from './edit.js'
+import { changeLimits, describeLimits } from './limits.js'
+import { changeSchedule, describeSchedule } from './schedule.js'
+
+/** @typedef {import('../../lib/types.js').Medium} Medium */
+
+/**
+ * @param {string} parent NAME@VERSION, or the ID of a deleted medium
+ * @returns {import('../../lib/dom.js').Leaf}
+ */
+export function parentLink(parent) {
+  const [name, version] = parent.split('@')
+  return version && !/^[0-9a-f]{16}$/.test(name) ? h('a', { href: mediumLink(name) }, parent) : 'a deleted medium'
+}
+
+/**
+ * @param {Medium} medium
+ * @param {import('./page.js').Edit} edit
+ * @returns {HTMLElement[]}
+ */
+export function details(medium, edit) {
+  /**
+   * @param {string} label
+   * @param {string | undefined} value
+   * @param {((medium: Medium) => Promise<boolean>) | false} dialog false if the user may not change it
+   * @returns {[string, HTMLElement]}
+   */
+  const setting = (label, value, dialog) => {
+    const change = dialog && button('Edit', () => edit(dialog), 'link')
+    if (change) change.ariaLabel = `Edit ${label.toLowerCase()}`
+    return [label, h('div', { class: 'setting' }, h('span', { class: !value && 'soft' }, value || 'none'), change)]
+  }
+  const volume = medium.kind === 'volume'
+  return [h('h2', {}, 'Details'), facts([
+    volume && setting('Size', bytes(medium.sizeBytes), resize),
+    ['Used', medium.mappedBytes && bytes(medium.mappedBytes)],
+    setting('Redundancy', redundancy(medium.redundancy), changeRedundancy),
+    setting('Schedule', describeSchedule(medium.schedule), changeSchedule),
+    setting('Quota', medium.quotaBytes && bytes(medium.quotaBytes), isAdmin() && changeQuota),
+    volume && setting('Limits', describeLimits(medium), isAdmin() && changeLimits),
+    ['Owner', medium.owner],
+    ['Primary', medium.server],
+    ['Clone of', medium.parent && parentLink(medium.parent)],
+    ['Description', medium.description],
+    ['Created', when(medium.created)],
+  ])]
+}

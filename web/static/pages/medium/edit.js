@@ -1,0 +1,92 @@
+// The dialogs that change a medium. Each reports whether it did.
+import { call, UserError } from '../../lib/api.js'
+import { ask } from '../../lib/dialog.js'
+import { bytes, exactBytes, redundancy, shell } from '../../lib/format.js'
+import { mediumLink } from '../../lib/links.js'
+import { parseLimit, parseVolumeSize } from '../../lib/quantity.js'
+import { toast } from '../../lib/toast.js'
+import { redundancyField } from '../media/redundancy.js'
+
+/** @typedef {(medium: import('../../lib/types.js').Medium) => Promise<boolean>} Dialog */
+
+/** @type {Dialog} */
+export const resize = ({ name, sizeBytes }) => ask({
+  title: `Resize ${name}`,
+  button: 'Resize',
+  fields: [
+    { name: 'size', label: 'New size', value: exactBytes(sizeBytes), help: 'A size such as 20G, or a change such as +5G.' },
+    { name: 'shrink', label: 'Allow shrinking, which discards the data beyond the new size', type: 'checkbox' },
+  ],
+  run: async ({ size, shrink }) => {
+    const parsed = await parseVolumeSize(size, sizeBytes)
+    if (BigInt(parsed.bytes) < BigInt(sizeBytes ?? 0) && !shrink) {
+      throw new UserError(`${bytes(parsed.bytes)} is less than the present size. Allow shrinking to confirm.`)
+    }
+    await call('VolumeService/ResizeVolume', { name, sizeBytes: parsed.bytes, shrink: !!shrink })
+    toast(`Resized ${name} to ${bytes(parsed.bytes)}${parsed.rounded ? ', rounded up to a multiple of 4 KiB' : ''}.`,
+      shell('atoll', 'volume', 'resize', name, exactBytes(parsed.bytes).replace(' ', ''), shrink && '--shrink'))
+  },
+})
+
+/** @type {Dialog} */
+export const changeRedundancy = async ({ name, kind, redundancy: current }) => ask({
+  title: `Redundancy of ${name}`,
+  note: 'Existing data is converted in the background. Fewer replicas apply only to new data.',
+  fields: [await redundancyField(current)],
+  run: async values => {
+    await call('VolumeService/SetRedundancy', { name, redundancy: values.redundancy })
+    toast(`Changed the redundancy of ${name}: ${redundancy(values.redundancy)}.`, shell('atoll', kind, 'set', name, '--redundancy', values.redundancy))
+  },
+})
+
+/** @type {Dialog} */
+export const changeQuota = ({ name, quotaBytes }) => ask({
+  title: `Quota of ${name}`,
+  note: 'Counts one replica of the data, versions included. Beyond it, writes fail as on a full disk.',
+  fields: [{ name: 'quota', label: 'Quota', value: quotaBytes && exactBytes(quotaBytes), optional: true, placeholder: 'none' }],
+  run: async ({ quota }) => {
+    await call('NamespaceService/SetQuota', { name, bytes: await parseLimit('size', quota) })
+    toast(`Changed the quota of ${name}.`, shell('atoll', 'quota', name, quota.trim() || 'none'))
+  },
+})
+
+/** @type {Dialog} */
+export const rename = ({ name }) => ask({
+  title: `Rename ${name}`,
+  note: 'Clients need the new name when they next connect.',
+  button: 'Rename',
+  fields: [{ name: 'to', label: 'New name', value: name }],
+  run: async ({ to }) => {
+    if (to.trim() === name) return
+    const { path } = await call('NamespaceService/Rename', { from: name, to: to.trim() })
+    toast(`Renamed ${name} to ${path}.`, shell('atoll', 'mv', name, path))
+    location.replace(mediumLink(path))
+  },
+})
+
+/** @type {Dialog} */
+export const changeOwner = async ({ name, owner = 'root' }) => {
+  /** @type {{users?: Array<{name: string}>}} */
+  const { users = [] } = await call('UserService/ListUsers')
+  const names = [...new Set([owner, ...users.map(user => user.name)])]
+  return ask({
+    title: `Owner of ${name}`,
+    note: 'Only the owner and administrators can see and use it.',
+    fields: [{ name: 'owner', label: 'Owner', value: owner, options: names.map(user => [user, user]) }],
+    run: async values => {
+      await call('NamespaceService/ChangeOwner', { path: name, owner: values.owner })
+      toast(`${name} now belongs to ${values.owner}.`, shell('atoll', 'chown', values.owner, name))
+    },
+  })
+}
+
+/** @type {Dialog} */
+export const flatten = ({ name }) => ask({
+  title: `Flatten ${name}?`,
+  note: 'Copies the data that it shares with its parent, in the background. Then a deleted parent’s space can be freed.',
+  button: 'Flatten',
+  run: async () => {
+    await call('VersionService/Flatten', { name })
+    toast(`Flattening ${name} in the background.`, shell('atoll', 'volume', 'flatten', name, '--background'))
+  },
+})
