@@ -35,8 +35,14 @@ func TestConsole(t *testing.T) {
 		b.runAs(user, "files-"+user, consoleFiles)
 		b.runAs(user, "history-"+user, consoleFileHistory)
 	}
+	for _, user := range []string{"root", plainUser} {
+		b.runAs(user, "overview-"+user, consoleOverview)
+		b.runAs(user, "keys-"+user, consoleKeys)
+	}
+	b.run("nodes", consoleNodes)
 	b.run("events", consoleEvents)
 	b.run("busy", func(b *browser) { lookAtAllPages(b, "busy") })
+	b.run("degraded", consoleDegraded) // last: it leaves the browser at another server
 }
 
 // call makes a call of the control API as the browser's user, and decodes the answer into out

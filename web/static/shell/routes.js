@@ -1,9 +1,11 @@
 // The console's pages. Their addresses are "#PATH" and "#PATH/ARGUMENT", and never change.
-import { home, nodes } from '../cluster.js'
 import { eventsPage } from '../pages/events.js'
 import { filesPage } from '../pages/files/page.js'
+import { homePage } from '../pages/home/page.js'
+import { keysPage } from '../pages/keys/page.js'
 import { mediaPage } from '../pages/media/list.js'
 import { mediumPage } from '../pages/medium/page.js'
+import { nodesPage } from '../pages/nodes/page.js'
 import { settingsPage } from '../pages/settings.js'
 import { trashPage } from '../pages/trash.js'
 import { accountPage, usersPage } from '../pages/users.js'
@@ -23,7 +25,7 @@ import { accountPage, usersPage } from '../pages/users.js'
 export const routes = [
   {
     path: '', title: 'Overview', group: '', key: 'o', icon: 'M2 13.5h12M4 11V8M8 11V3M12 11V6',
-    page: ({ root, signal }) => home(root, signal),
+    page: homePage,
   },
   {
     path: 'volumes', title: 'Volumes', group: 'Storage', key: 'v', icon: 'M2 9l2-6h8l2 6v4H2zM2 9h12M11 11h.5',
@@ -43,7 +45,7 @@ export const routes = [
   },
   {
     path: 'nodes', title: 'Nodes', group: 'Cluster', key: 'n', icon: 'M2 2.5h12v4.5H2zM2 9h12v4.5H2zM4.5 4.75h.5M4.5 11.25h.5', adminOnly: true,
-    page: ({ root, signal }) => nodes(root, signal),
+    page: nodesPage,
   },
   {
     path: 'events', title: 'Events', group: 'Cluster', key: 'e', icon: 'M1.5 8h3l2-5 3 10 2-5h3', adminOnly: true,
@@ -60,4 +62,5 @@ export const routes = [
   { path: 'account', title: 'Your account', page: accountPage },
   { path: 'medium', title: 'Medium', page: mediumPage },
   { path: 'files', title: 'Files', page: filesPage },
+  { path: 'keys', title: 'Keys', page: keysPage },
 ]

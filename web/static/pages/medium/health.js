@@ -1,10 +1,133 @@
-// A medium's health.
+// A medium's health, where its replicas are, and its clients.
+import { call, UserError } from '../../lib/api.js'
+import { add, h, update } from '../../lib/dom.js'
+import { bytes, plural, redundancy } from '../../lib/format.js'
+import { poll } from '../../lib/poll.js'
+import { healthTones, problemList } from '../../lib/problems.js'
+import { Table } from '../../lib/table.js'
+import { explain } from '../../lib/toast.js'
+import { card, cardHead, pill, when } from '../../lib/widgets.js'
+
+/**
+ * @typedef {object} ReplicaNode
+ * @property {number} id
+ * @property {string} condition
+ * @property {string} [host]
+ * @property {boolean} [up]
+ * @property {string} [bytes]
+ * @property {number} [segments]
+ * @property {number} [unverified]
+ * @property {number} [incoming]
+ * @property {number} [outgoing]
+ * @property {number} [inherited]
+ */
+
+/** @typedef {{protocol: string, address?: string, server?: string, user?: string, name?: string, version?: string, since?: string, state?: string}} Client */
+
+/** @type {Record<string, string>} */
+const protocols = { nbd: 'NBD', device: 'Block device', mount: 'Mount', redis: 'Redis' }
+
+/** @type {Record<import('../../lib/types.js').Kind, string>} */
+const noClients = { volume: 'No NBD client or block device is connected.', fs: 'It is not mounted.', db: 'No Redis client has selected it.' }
+
+/**
+ * @param {{health: string, tolerates?: number}} answer
+ * @returns {string}
+ */
+function tolerance({ health, tolerates }) {
+  if (tolerates === undefined) return health === 'critical' ? '' : 'It holds no data yet.'
+  if (tolerates < 0) return 'Some of its data cannot be read.'
+  return tolerates === 0 ? 'If one more of its nodes fails, some data cannot be read.' : `Its data stays readable if any ${tolerates === 1 ? 'one node fails' : `${tolerates} nodes fail`}.`
+}
+
+/**
+ * @param {ReplicaNode} node
+ * @returns {HTMLElement}
+ */
+function replica({ id, host, condition, up, bytes: held, segments, unverified, incoming, outgoing, inherited }) {
+  const tone = !up ? 'bad' : condition === 'up' && !unverified ? 'ok' : 'warn'
+  const notes = [
+    unverified && `${plural(unverified, 'segment')} to verify`, incoming && `receiving ${plural(incoming, 'segment')}`,
+    outgoing && 'being replaced', inherited && 'has data of its parent',
+  ].filter(Boolean)
+  return h('li', { class: up ? 'disk' : 'disk down' },
+    h('header', {}, h('b', {}, `Node ${id}`), pill(condition, tone)),
+    h('div', { class: 'soft path', title: host }, host),
+    !!segments && h('div', {}, `${bytes(held)} in ${plural(segments, 'segment')}`),
+    notes.length > 0 && h('div', { class: 'soft' }, notes.join(', ')))
+}
+
+/**
+ * Runs load, and shows the server's refusal in the card: the rest of the page is of use without it.
+ * @param {HTMLElement} element
+ * @param {string} title
+ * @param {() => Promise<void>} load
+ */
+async function orRefusal(element, title, load) {
+  try {
+    await load()
+  } catch (error) {
+    if (!(error instanceof UserError)) throw error
+    update(element, cardHead(title, pill('unknown')), h('p', { class: 'soft' }, explain(error)))
+  }
+}
+
+/**
+ * @param {HTMLElement} element
+ * @param {string} name
+ * @param {AbortSignal} signal
+ */
+function replicasCard(element, name, signal) {
+  return poll(5, signal, () => orRefusal(element, 'Replicas', async () => {
+    const answer = await call('InsightService/GetMediumHealth', { name }, signal)
+    update(element,
+      cardHead('Replicas', pill(redundancy(answer.redundancy)), pill(answer.health, healthTones[answer.health])),
+      h('p', {}, tolerance(answer), answer.server && h('span', { class: 'soft' }, ` Its primary is ${answer.server}.`)),
+      problemList(answer.problems),
+      answer.nodes && h('ul', { class: 'disks replicas' }, answer.nodes.map(replica)))
+  }))
+}
 
 /**
  * @param {HTMLElement} element
  * @param {import('../../lib/types.js').Medium} medium
  * @param {AbortSignal} signal
  */
+function clientsCard(element, { name, kind }, signal) {
+  /** @type {Table<Client & {index: number}>} */
+  const table = new Table({
+    noun: ['client', 'clients'], key: client => String(client.index), empty: noClients[kind],
+    columns: [
+      { title: 'Protocol', cell: client => protocols[client.protocol] ?? client.protocol },
+      {
+        title: 'Client', class: 'name',
+        cell: ({ address, name, user, version, state }) => [
+          address ?? h('span', { class: 'soft' }, 'not shown'),
+          h('span', { class: 'soft' }, [name, user && `user ${user}`, version && `version ${version}`, state].flatMap(text => text ? [` · ${text}`] : [])),
+        ],
+      },
+      { title: 'Server', class: 'minor', cell: client => client.server },
+      { title: 'Connected', cell: client => when(client.since) },
+    ],
+  })
+  const missing = h('p', { class: 'soft' })
+  return poll(5, signal, () => orRefusal(element, 'Clients', async () => {
+    const { clients = [], total = 0, unanswered } = await call('InsightService/ListClients', { name }, signal)
+    table.setRows(/** @type {Client[]} */ (clients).map((client, index) => ({ ...client, index })))
+    missing.hidden = total <= clients.length && !unanswered
+    update(missing, total > clients.length && `${plural(total - clients.length, 'more client')} not listed. `, unanswered && `No answer from ${unanswered.join(', ')}.`)
+    if (table.element.parentNode !== element) element.replaceChildren(cardHead('Clients'), table.element, missing)
+  }))
+}
+
+/**
+ * @param {HTMLElement} element
+ * @param {import('../../lib/types.js').Medium} medium
+ * @param {AbortSignal} signal
+ * @returns {Promise<void>}
+ */
 export async function healthPanel(element, medium, signal) {
-  element.hidden = !medium.shortSegments || signal.aborted
+  const [replicas, clients] = ['Replicas', 'Clients'].map(title => card(cardHead(title), h('p', { class: 'soft' }, 'Loading…')))
+  add(element, h('div', { class: 'cards medium-health' }, replicas, clients))
+  await Promise.all([replicasCard(replicas, medium.name, signal), clientsCard(clients, medium, signal)])
 }

@@ -1,0 +1,109 @@
+// The map of the cluster: its hosts, with their servers and disks.
+import { call } from '../../lib/api.js'
+import { add, h, update } from '../../lib/dom.js'
+import { bytes, duration, plural, seconds } from '../../lib/format.js'
+import { menu } from '../../lib/menu.js'
+import { poll } from '../../lib/poll.js'
+import { bar, button, card, pageHead, pill, when } from '../../lib/widgets.js'
+import { addDisk, addMachine, nodeActions } from './actions.js'
+import { nodeRepair, repairProgress } from './repair.js'
+
+/** @typedef {import('./types.js').StorageNode} StorageNode */
+/** @typedef {import('./types.js').Server} Server */
+/** @typedef {import('../../lib/dom.js').Child} Child */
+
+/**
+ * A node that is down reports no space, so it gets no bar.
+ * @param {StorageNode} node
+ * @returns {Child[]}
+ */
+function space(node) {
+  const total = Number(node.totalBytes ?? 0)
+  if (!node.up || total === 0) {
+    return [h('div', {}, node.up ? 'No report yet' : ['Not answering', node.downSince && [', last seen ', when(node.downSince)]].flat()),
+      h('div', { class: 'soft' }, `Member of ${plural(node.copysets ?? 0, 'copyset')}`)]
+  }
+  const free = Number(node.freeBytes ?? 0)
+  const used = 1 - free / total
+  return [
+    bar([used, used > 0.9 ? 'bad' : used > 0.8 ? 'warn' : '']),
+    h('div', {}, `${bytes(free)} free of ${bytes(total)}`),
+    h('div', { class: 'soft' }, plural(node.segments ?? 0, 'segment'), seconds(node.appendP99) > 0 && ` · p99 write ${duration(seconds(node.appendP99))}`),
+  ]
+}
+
+/**
+ * @param {StorageNode} node
+ * @param {StorageNode[]} all
+ * @param {HTMLElement} actions
+ * @returns {HTMLElement}
+ */
+function disk(node, all, actions) {
+  const drained = node.state === 'draining' && !node.copysets
+  const tone = !node.up ? 'bad' : node.condition === 'up' ? 'ok' : 'warn'
+  return h('li', { class: node.up ? 'disk' : 'disk down', 'data-node': node.id },
+    h('header', {}, h('b', {}, `Node ${node.id}`), pill(drained ? 'drained' : node.condition, tone), actions),
+    ...space(node),
+    node.errors && h('div', { class: 'bad' }, plural(Number(node.errors), 'I/O error')),
+    nodeRepair(node, all),
+    node.path && h('div', { class: 'soft mono path', title: node.path }, node.path))
+}
+
+/**
+ * @param {Server} server
+ * @returns {HTMLElement}
+ */
+function serverLine({ api, roles = [], version, started, media, answering }) {
+  return h('p', { class: 'soft server' }, h('span', { class: 'mono' }, api ?? 'server'), answering && ' (this server)',
+    ` · ${roles.join(', ')} · ${version} · started `, when(started), !!media && ` · primary of ${plural(media, 'medium', 'media')}`)
+}
+
+/**
+ * @param {string} host
+ * @param {Server[]} servers on it
+ * @param {StorageNode[]} nodes on it
+ * @param {(node: StorageNode) => HTMLElement} draw
+ * @returns {HTMLElement}
+ */
+function hostCard(host, servers, nodes, draw) {
+  const rack = nodes.find(node => node.rack)?.rack
+  const up = nodes.filter(node => node.up).length
+  const summary = servers.length === 0 ? pill('no server running', 'bad')
+    : nodes.length === 0 ? pill('no disks') : pill(`${up} of ${plural(nodes.length, 'disk')} up`, up === nodes.length ? 'ok' : 'warn')
+  return h('section', { class: nodes.length > 2 ? 'card host wide' : 'card host' },
+    h('header', { class: 'head' }, h('h2', { class: 'grow' }, host), rack && pill(`rack ${rack}`), summary),
+    servers.map(serverLine),
+    nodes.length > 0 && h('ul', { class: 'disks' }, nodes.map(draw)))
+}
+
+/** @type {import('../../lib/types.js').Page} */
+export async function nodesPage({ root, signal }) {
+  /** @type {import('./types.js').Status} */
+  let status
+  /** @type {StorageNode[]} */
+  let all = []
+  let refresh = async () => {}
+  const answering = () => status.processes?.find(server => server.answering)
+  const repair = card()
+  const map = h('div', { class: 'hosts' })
+
+  // A menu outlasts redraws that change nothing visible, so it looks its node up when it opens.
+  const actions = (/** @type {number} */ id) => menu(`node ${id}`, () =>
+    all.filter(node => node.id === id).flatMap(node => nodeActions(node, all, !!status.demo, refresh)))
+
+  refresh = await poll(3, signal, async () => {
+    const [answer, list] = await Promise.all([call('ClusterService/GetStatus', {}, signal), call('ClusterService/ListNodes', {}, signal)])
+    status = answer
+    all = /** @type {StorageNode[]} */ (list.nodes ?? []).filter(node => node.state !== 'removed')
+    const servers = status.processes ?? []
+    const place = (/** @type {string} */ host) => `${all.find(node => node.host === host)?.rack ?? ''} ${host}`
+    const hosts = [...new Set([...all, ...servers].map(({ host }) => host))].sort((a, b) => place(a).localeCompare(place(b), undefined, { numeric: true }))
+    repair.hidden = !status.repair
+    update(repair, status.repair && repairProgress(status.repair))
+    update(map, hosts.map(host => hostCard(host, servers.filter(server => server.host === host), all.filter(node => node.host === host),
+      node => disk(node, all, actions(node.id)))))
+  })
+  add(root, pageHead('Nodes',
+    answering()?.roles?.includes('node') && button('Add a disk…', () => addDisk(answering()?.host ?? 'this server', !!status.demo, refresh)),
+    button('Add a machine…', () => addMachine(answering()?.api ?? location.host))), repair, map)
+}
