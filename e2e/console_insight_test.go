@@ -91,8 +91,10 @@ func consoleKeys(b *browser) {
 	b.clickNear("job 49", "Next")
 	b.seeIn(".value", "50 job 50", "51–100 of 120")
 	b.click("profile")
-	b.seeIn(".value", "name Ann", "(4.88 KiB in all)")
-	b.look("keys-" + b.user())
+	b.seeIn(".value", "name Ann", "The first 4 KiB of 4.88 KiB")
+	if b.user() == "root" {
+		b.look("keys")
+	}
 
 	b.clickNear("user:000", "Next")
 	b.see("51–100 of 128 keys")
@@ -123,7 +125,6 @@ func consoleKeys(b *browser) {
 	} else { // the client is root's
 		b.seeIn(".medium-health", "not shown")
 	}
-	b.look("health-" + b.user())
 }
 
 func consoleNodes(b *browser) {
@@ -194,7 +195,10 @@ func consoleDegraded(b *browser) {
 	b.click(actions, "Demo: kill")
 	b.seeIn(tile, "Not answering")
 	b.until(fmt.Sprintf(`!document.querySelector(%s)`, js(tile+" > .bar")))
-	lookAtAllPages(b, "degraded")
+	b.look("degraded-nodes")
+	if os.Getenv("ATOLL_SCREENSHOTS") != "" {
+		lookAtAllPages(b, "degraded")
+	}
 	b.open("#medium/photos")
 	b.seeIn(".medium-health", "Node")
 	b.look("degraded-medium")

@@ -36,7 +36,8 @@ export function sizeOf({ type, length = '0' }) {
  */
 export function excerpt(base64 = '', length = '0', lines = false) {
   if (length === '0') return [h('i', { class: 'soft' }, 'empty')]
-  return [escaped(base64, lines), atob(base64).length < Number(length) && h('i', { class: 'soft' }, `… (${bytes(length)} in all)`)]
+  const shown = atob(base64).length
+  return [shown < Number(length) && h('div', { class: 'soft' }, `The first ${bytes(shown)} of ${bytes(length)}:`), escaped(base64, lines)]
 }
 
 /**

@@ -53,7 +53,7 @@ function replica({ id, host, condition, up, bytes: held, segments, unverified, i
   return h('li', { class: up ? 'disk' : 'disk down' },
     h('header', {}, h('b', {}, `Node ${id}`), pill(condition, tone)),
     h('div', { class: 'soft path', title: host }, host),
-    !!segments && h('div', {}, `${bytes(held)} in ${plural(segments, 'segment')}`),
+    !!segments && [h('div', {}, bytes(held)), h('div', { class: 'soft' }, plural(segments, 'segment'))],
     notes.length > 0 && h('div', { class: 'soft' }, notes.join(', ')))
 }
 
@@ -82,7 +82,7 @@ function replicasCard(element, name, signal) {
     const answer = await call('InsightService/GetMediumHealth', { name }, signal)
     update(element,
       cardHead('Replicas', pill(redundancy(answer.redundancy)), pill(answer.health, healthTones[answer.health])),
-      h('p', {}, tolerance(answer), answer.server && h('span', { class: 'soft' }, ` Its primary is ${answer.server}.`)),
+      h('p', {}, tolerance(answer)),
       problemList(answer.problems),
       answer.nodes && h('ul', { class: 'disks replicas' }, answer.nodes.map(replica)))
   }))
