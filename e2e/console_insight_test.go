@@ -204,9 +204,11 @@ func consoleDegraded(b *browser) {
 	b.look("degraded-medium")
 
 	b.open("#nodes")
-	b.click(actions, "Demo: revive", "Add a disk…")
-	b.submit("Add")
+	b.click(actions, "Demo: revive")
 	b.seeIn(tile, "free of")
+	b.click("Add a disk…")
+	b.submit("Add")
+	b.see("6 of 6 disks up")
 	b.click(actions, "Drain…")
 	b.submit("Drain")
 	b.click(actions, "Undrain")

@@ -5,7 +5,7 @@ import { bytes, plural } from '../../lib/format.js'
 import { poll } from '../../lib/poll.js'
 
 const parts = [
-  { field: 'usedBytes', label: 'Used', colour: 'colour1', help: 'The current state of all media, with the trash' },
+  { field: 'usedBytes', label: 'Used by media and other files', colour: 'colour1', help: 'The current state of all media, the trash, and what other programs keep on the disks' },
   { field: 'versionBytes', label: 'Held by versions', colour: 'colour3', help: 'An estimate of what only versions refer to' },
   { field: 'reclaimableBytes', label: 'Reclaimable', colour: 'colour2', help: 'Deleted or overwritten; it comes back when it is needed' },
   { field: 'reservedBytes', label: 'Reserved', colour: 'reserved', help: 'Set aside for repair, compaction and open segments' },

@@ -20,8 +20,8 @@ export function nodeActions(node, all, demo, refresh) {
   const { id } = node
   const set = async (/** @type {object} */ change, /** @type {string} */ done, /** @type {string} */ line) => {
     await call('ClusterService/SetNode', { id, ...change })
-    toast(`Node ${id} ${done}.`, `atoll node ${line}`)
     await refresh()
+    toast(`Node ${id} ${done}.`, `atoll node ${line}`)
   }
   const inject = async (/** @type {string} */ fault) => {
     toast((await call('DemoService/Inject', { node: id, fault })).message, `atoll demo ${fault} ${id}`)

@@ -20,15 +20,19 @@ import { nodeRepair, repairProgress } from './repair.js'
 function space(node) {
   const total = Number(node.totalBytes ?? 0)
   if (!node.up || total === 0) {
-    return [h('div', {}, node.up ? 'No report yet' : ['Not answering', node.downSince && [', last seen ', when(node.downSince)]].flat()),
-      h('div', { class: 'soft' }, `Member of ${plural(node.copysets ?? 0, 'copyset')}`)]
+    return [
+      h('div', {}, node.up ? 'No report yet' : 'Not answering'),
+      node.downSince && h('div', { class: 'soft' }, 'Last seen ', when(node.downSince)),
+      h('div', { class: 'soft' }, `Member of ${plural(node.copysets ?? 0, 'copyset')}`),
+    ]
   }
   const free = Number(node.freeBytes ?? 0)
   const used = 1 - free / total
   return [
     bar([used, used > 0.9 ? 'bad' : used > 0.8 ? 'warn' : '']),
     h('div', {}, `${bytes(free)} free of ${bytes(total)}`),
-    h('div', { class: 'soft' }, plural(node.segments ?? 0, 'segment'), seconds(node.appendP99) > 0 && ` · p99 write ${duration(seconds(node.appendP99))}`),
+    h('div', { class: 'soft', title: '99 % of recent writes were quicker' },
+      plural(node.segments ?? 0, 'segment'), seconds(node.appendP99) > 0 && ` · p99 ${duration(seconds(node.appendP99))}`),
   ]
 }
 
@@ -46,7 +50,7 @@ function disk(node, all, actions) {
     ...space(node),
     node.errors && h('div', { class: 'bad' }, plural(Number(node.errors), 'I/O error')),
     nodeRepair(node, all),
-    node.path && h('div', { class: 'soft mono path', title: node.path }, node.path))
+    node.path && h('div', { class: 'soft mono' }, node.path))
 }
 
 /**
