@@ -33,7 +33,7 @@ func TestFileDiff(t *testing.T) {
 	defer c.Close()
 	const far = 1 << 40 // behind a hole that nobody could read through
 	was := map[string]fs.Attr{}
-	for _, name := range []string{"rewritten", "filled", "tagged", "retagged", "untagged", "touched", "chmod", "removed"} {
+	for _, name := range []string{"rewritten", "filled", "tagged", "retagged", "untagged", "touched", "chmod", "removed", "restored", "replaced"} {
 		p := name + "/f" // each alone in a directory, which nothing else has changed
 		must(nil, tree.Put(ctx, p, bytes.NewReader(bytes.Repeat([]byte("x"), 9000)), 9000, files.Attrs{}))
 		a, err := c.Walk(fs.Root, p)
@@ -51,10 +51,17 @@ func TestFileDiff(t *testing.T) {
 	must(nil, errors.Join(err, c.SetXattr(dir.Ino, "user.b", nil, 0), c.SetXattr(was["tagged"].Ino, "user.b", nil, 0),
 		c.SetXattr(was["retagged"].Ino, "user.a", []byte("2"), 0), c.RemoveXattr(was["untagged"].Ino, "user.a"),
 		tree.Move(ctx, "removed/f", "removed/g", false, files.Attrs{})))
+	// Two new files under old names, with the old size and time. One has other bytes.
+	for _, name := range []string{"restored", "replaced"} {
+		must(nil, files.At(api.Do, "photos@old").CopyTo(ctx, name+"/f", tree, name+"/f"))
+	}
+	replaced, err := c.Walk(fs.Root, "replaced/f")
+	must(nil, errors.Join(err, c.Write(ctx, replaced.Ino, []byte("y"), 0, false)))
+	must(c.SetAttr(ctx, replaced.Ino, fs.Set{Fields: fs.SetMtime, Mtime: was["replaced"].Mtime}))
 	for path, want := range map[string]string{
 		"chmod/f": "attributes ",
 		"": "added removed/g, attributes chmod/f, attributes retagged/f, attributes tagged/f, attributes touched, " +
-			"attributes untagged/f, modified filled/f, modified rewritten/f, removed removed/f",
+			"attributes untagged/f, modified filled/f, modified replaced/f, modified rewritten/f, removed removed/f",
 	} {
 		var got []string
 		for ch, err := range tree.Diff(ctx, path, "old") {

@@ -79,11 +79,11 @@ func (d *differ) pair(path string, was, is place) error {
 // what tells how two things of one type differ, "" if they do not. Programs can set the time
 // of a file back, but not that of its last change: where only that differs, it has to look.
 func (d *differ) what(a, b *fs.Attr) (string, error) {
-	if !a.IsDir() && (a.Size != b.Size || a.Mtime != b.Mtime || a.Ino != b.Ino && a.Ctime != b.Ctime) {
+	if !a.IsDir() && (a.Size != b.Size || a.Mtime != b.Mtime || a.Ino != b.Ino && a.Ctime != b.Ctime && typeOf(a.Mode) != files.TypeFile) {
 		return files.Modified, nil
 	}
 	if a.Ctime != b.Ctime && typeOf(a.Mode) == files.TypeFile {
-		if same, err := d.sameBytes(a.Ino, a.Size); err != nil || !same {
+		if same, err := d.sameBytes(a.Ino, b.Ino, a.Size); err != nil || !same {
 			return files.Modified, err
 		}
 	}
@@ -99,12 +99,12 @@ func (d *differ) what(a, b *fs.Attr) (string, error) {
 }
 
 // sameBytes compares both states of a file, but not where both have a hole.
-func (d *differ) sameBytes(ino uint64, size int64) (bool, error) {
+func (d *differ) sameBytes(oldIno, ino uint64, size int64) (bool, error) {
 	n := min(size, readAhead)
 	was, is := make([]byte, n), make([]byte, n)
 	for off := int64(0); ; off += n {
 		next := size
-		for _, q := range []*request{d.old, d.now} {
+		for q, ino := range map[*request]uint64{d.old: oldIno, d.now: ino} {
 			if at, err := q.c.Seek(ino, off, false); err == nil {
 				next = min(next, at)
 			} else if err != fs.ErrNoData {
@@ -114,7 +114,7 @@ func (d *differ) sameBytes(ino uint64, size int64) (bool, error) {
 		if off = next; off == size {
 			return true, nil
 		}
-		i, err := d.old.c.Peek(d.now.ctx, ino, was, off)
+		i, err := d.old.c.Peek(d.now.ctx, oldIno, was, off)
 		k, err2 := d.now.c.Peek(d.now.ctx, ino, is, off)
 		if err = cmp.Or(err, err2, d.now.ctx.Err()); err != nil || !bytes.Equal(was[:i], is[:k]) {
 			return false, err
