@@ -65,9 +65,15 @@ func (b *browser) origin() string { return "http://" + b.s.api() }
 // load loads the console anew, as when the user follows a link from elsewhere.
 func (b *browser) load(address string) {
 	b.t.Helper()
-	b.send("Page.navigate", params{"url": "about:blank"}, nil)
-	b.until(`location.href === 'about:blank'`)
-	b.send("Page.navigate", params{"url": b.origin() + "/" + address}, nil)
+	var current string
+	b.eval(`globalThis.outdated = true; location.origin`, &current)
+	if current == b.origin() { // a navigation would only change the fragment
+		b.eval(fmt.Sprintf(`history.pushState(null, '', %s)`, js("/"+address)), nil)
+		b.send("Page.reload", nil, nil)
+	} else {
+		b.send("Page.navigate", params{"url": b.origin() + "/" + address}, nil)
+	}
+	b.until(`!globalThis.outdated`)
 	b.step("loaded", nil)
 }
 

@@ -4,7 +4,9 @@
 package web
 
 import (
+	"crypto/sha256"
 	"embed"
+	"fmt"
 	"io/fs"
 	"net/http"
 )
@@ -23,6 +25,7 @@ func Handler() http.Handler {
 	if err != nil {
 		panic(err) // embedded at build time
 	}
+	tag := assetsTag()
 	mux := http.NewServeMux()
 	mux.Handle("GET /web/", http.StripPrefix("/web/", http.FileServerFS(static)))
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) { http.ServeFileFS(w, r, assets, "index.html") })
@@ -32,6 +35,25 @@ func Handler() http.Handler {
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Referrer-Policy", "no-referrer")
 		h.Set("Cache-Control", "no-cache") // embedded files have no date: a new binary shows at once
+		h.Set("ETag", tag)
 		mux.ServeHTTP(w, r)
 	})
+}
+
+// assetsTag returns an entity tag that changes with any of the assets, so that a browser need not
+// load the unchanged ones again.
+func assetsTag() string {
+	sum := sha256.New()
+	err := fs.WalkDir(assets, ".", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		content, err := assets.ReadFile(name)
+		fmt.Fprintf(sum, "%s %d\n%s", name, len(content), content)
+		return err
+	})
+	if err != nil {
+		panic(err) // embedded at build time
+	}
+	return fmt.Sprintf(`"%x"`, sum.Sum(nil)[:12])
 }

@@ -32,11 +32,13 @@
   // A message leaves the screen after some seconds, which a slow test could miss: all are remembered
   // until forgetMessages.
   let messages = []
+  let onChange = () => {}
   new MutationObserver(changes => {
+    onChange()
     for (const { target, addedNodes } of changes) {
       if (target.id === 'toasts') messages.push(...[...addedNodes].map(node => node.textContent))
     }
-  }).observe(document, { childList: true, subtree: true })
+  }).observe(document, { childList: true, attributes: true, subtree: true })
   globalThis.forgetMessages = () => { messages = [] }
 
   const leaving = () => (document.querySelector('#page > .page')?.dataset.address ?? location.hash) !== location.hash
@@ -74,12 +76,15 @@
     holds: value => value ? '' : 'it does not hold',
   }
 
-  // Repeats a step until it is done or the time is up, and returns its last answer.
+  // Repeats a step, whenever the page changes, until it is done or the time is up, and returns its last answer.
   globalThis.repeatStep = async (milliseconds, step) => {
     for (const end = performance.now() + milliseconds; ;) {
       const obstacle = leaving() ? 'the page is about to change' : step(steps)
       if (!obstacle || performance.now() > end) return obstacle
-      await new Promise(resolve => setTimeout(resolve, 25))
+      await new Promise(resolve => {
+        onChange = resolve
+        setTimeout(resolve, 200)
+      })
     }
   }
 })()

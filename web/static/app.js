@@ -14,10 +14,12 @@ const main = h('main', { id: 'page', tabindex: '-1' })
 
 /** @type {string | undefined} whom the frame was drawn for */
 let drawnFor
+let frameLife = new AbortController()
 
 /** @param {string} [reason] */
 function showLogin(reason = '') {
   leavePage()
+  frameLife.abort()
   drawnFor = undefined
   document.title = 'Log in · Atoll'
   fill(document.body, loginPage(reason, show))
@@ -27,13 +29,18 @@ function showLogin(reason = '') {
 function show() {
   const session = currentSession()
   if (!session) return showLogin()
-  if (session.user !== drawnFor) fill(document.body, frame(main, logOut))
-  drawnFor = session.user
+  if (session.user !== drawnFor) {
+    frameLife.abort()
+    frameLife = new AbortController()
+    fill(document.body, frame(main, logOut, frameLife.signal))
+    drawnFor = session.user
+  }
   showPage(main)
 }
 
 async function logOut() {
   leavePage()
+  frameLife.abort()
   const reason = await request('POST', '/console/logout').then(() => '', explain)
   saveSession(null)
   showLogin(reason)

@@ -84,7 +84,7 @@ export function ask({ title, note, body, fields = [], columns, button = 'Save', 
       if (!working) resolve(false)
     }
 
-    const form = h('form', { onsubmit },
+    const form = h('form', { onsubmit, oninput: () => { problem.textContent = '' } },
       h('h2', {}, title),
       note && h('p', { class: 'soft' }, note),
       body,

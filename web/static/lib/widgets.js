@@ -36,7 +36,7 @@ export async function attempt(action) {
  * @returns {HTMLElement}
  */
 export function pageHead(title, ...controls) {
-  return h('header', { class: 'head' }, h('h1', { class: 'grow' }, title), ...controls)
+  return h('header', { class: 'head' }, h('h1', { class: 'grow' }, title), h('div', { class: 'row' }, ...controls))
 }
 
 /**
@@ -45,7 +45,7 @@ export function pageHead(title, ...controls) {
  * @returns {HTMLElement}
  */
 export function cardHead(title, ...controls) {
-  return h('header', { class: 'head' }, h('h2', { class: 'grow' }, title), ...controls)
+  return h('header', { class: 'head' }, h('h2', { class: 'grow' }, title), h('div', { class: 'row' }, ...controls))
 }
 
 /**

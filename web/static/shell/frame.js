@@ -2,6 +2,7 @@
 import { h, svg } from '../lib/dom.js'
 import { currentSession, isAdmin } from '../lib/session.js'
 import { button } from '../lib/widgets.js'
+import { healthBanner } from './health.js'
 import { showShortcuts } from './keyboard.js'
 import { routes } from './routes.js'
 import { themePicker } from './theme.js'
@@ -19,9 +20,10 @@ function navigationItems() {
 /**
  * @param {HTMLElement} main where the pages go
  * @param {() => unknown} logOut
+ * @param {AbortSignal} signal aborted when the frame is taken down
  * @returns {HTMLElement}
  */
-export function frame(main, logOut) {
+export function frame(main, logOut, signal) {
   // On a narrow screen the navigation is folded behind this button.
   const fold = (/** @type {boolean} */ folded) => { opener.ariaExpanded = String(!folded) }
   const opener = h('button', {
@@ -41,6 +43,6 @@ export function frame(main, logOut) {
           h('div', { class: 'row' }, h('a', { href: '#account', title: 'Your account' }, currentSession()?.user), button('Log out', logOut, 'link')),
           h('div', { class: 'row' }, themePicker(),
             h('button', { class: 'icon', 'aria-label': 'Keyboard shortcuts', onclick: showShortcuts }, '?'))))),
-    h('div', { id: 'content' }, h('div', { id: 'banners' }), main),
+    h('div', { id: 'content' }, h('div', { id: 'banners' }, healthBanner(signal)), main),
     h('div', { id: 'corner' }, h('div', { id: 'toasts', 'aria-live': 'polite' })))
 }

@@ -71,11 +71,11 @@ function entryTable(place, refresh) {
 
 /**
  * @param {HTMLElement} root
- * @param {HTMLElement} head gets the buttons
+ * @param {HTMLElement} buttons in the page's head
  * @param {Place} place
  * @param {AbortSignal} signal
  */
-export async function showDirectory(root, head, place, signal) {
+export async function showDirectory(root, buttons, place, signal) {
   const table = entryTable(place, () => refresh())
   const notice = h('p', { class: 'banner warn', hidden: true })
   const listing = card(notice, table.element)
@@ -111,6 +111,6 @@ export async function showDirectory(root, head, place, signal) {
       attempt(() => send(files))
     },
   })
-  add(head, button('New directory…', () => makeDirectory(place).then(refresh)), button('Upload…', () => picker.click(), 'main'), picker)
+  add(buttons, button('New directory…', () => makeDirectory(place).then(refresh)), button('Upload…', () => picker.click(), 'main'), picker)
   acceptDrops(listing, signal, send)
 }

@@ -51,10 +51,10 @@ export async function filesPage({ root, signal, rawArgument, params, setSection 
   const query = (/** @type {string} */ from) => from ? `?since=${encodeURIComponent(from)}` : ''
   const { versions } = await listVersions(medium, signal)
 
-  const head = pageHead(breadcrumbs(place, query(since)))
+  const buttons = h('div', { class: 'row' })
   const pickers = versions.length > 0 && h('div', { class: 'row pickers' },
     versionPicker('Version', 'Current state', 'Version', versions, version, to => filesLink(to ? `${medium}@${to}` : medium, path) + query(since)),
     versionPicker('Compare', 'All files', 'Changes since', versions, since, from => filesLink(name, path) + query(from)))
-  add(root, head, pickers)
-  await (since ? showChanges(root, place, since, signal) : showDirectory(root, head, place, signal))
+  add(root, pageHead(breadcrumbs(place, query(since)), buttons), pickers)
+  await (since ? showChanges(root, place, since, signal) : showDirectory(root, buttons, place, signal))
 }

@@ -72,6 +72,7 @@ function nameCell(medium, { type, version, clone }) {
     version.last && [' ', pill('last', 'accent')],
     version.release && [' ', pill('release', 'ok')],
     version.protected && [' ', pill('protected', 'warn')],
+    h('div', { class: 'soft narrow' }, when(version.time)),
     version.memo && h('div', { class: 'soft' }, version.memo),
   ]
 }
@@ -114,7 +115,7 @@ export function versionTree(medium, edit) {
       { title: '', class: 'graph', cell: row => drawRow(row.graph, row.lanes, row.type) },
       { title: 'Version', class: 'name', cell: row => nameCell(medium, row) },
       { title: 'Data', class: 'number minor', cell: ({ version }) => version && bytes(version.usedBytes) },
-      { title: 'Taken', cell: ({ version }) => when(version?.time) },
+      { title: 'Taken', class: 'minor', cell: ({ version }) => when(version?.time) },
       { title: 'Actions', class: 'actions', cell: ({ version }) => version && actionsCell(medium, version, edit) },
     ],
   }))
