@@ -167,6 +167,10 @@ func consoleOddNames(b *browser) {
 			b.t.Errorf("the link to a file of %s leads to %q", name, content)
 		}
 		b.click(`Actions for Gr\xFC\xDFe.txt`, "Rename…")
+		b.fill("New name", `Gr\xFC\xDFe.md`)
+		b.submit("Rename")
+		b.wantFile(url.PathEscape(name)+":/caf%E9/Gr%FC%DFe.md", "Latin-1")
+		b.click(`Actions for Gr\xFC\xDFe.md`, "Rename…")
 		b.fill("New name", markup+" a:b?c#d%.txt")
 		b.submit("Rename")
 		b.seeIn("table", markup+" a:b?c#d%.txt")

@@ -175,6 +175,14 @@ func consoleEvents(b *browser) {
 		text, _ := os.ReadFile(filepath.Join(downloads, "atoll-events.jsonl"))
 		return strings.Count(string(text), "\n") == 1 && strings.Contains(string(text), `"events-disk"`)
 	})
+
+	// While the server does not answer, the page stays and says that it is out of date.
+	b.send("Network.setBlockedURLs", params{"urls": []string{"*/ListEvents"}}, nil)
+	b.seeIn("#banners", "out of date", "does not answer")
+	b.send("Network.setBlockedURLs", params{"urls": []string{}}, nil)
+	b.step("see", "#banners", []string{"out of date"}, false)
+	b.seeIn("table", "events-disk")
+
 	b.fill("Level", "error")
 	b.seeNo("events-disk")
 

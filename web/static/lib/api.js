@@ -25,10 +25,11 @@ export function unreachable() {
  * Reads the error in a response of the control API or of the file gateway.
  * @param {number} status
  * @param {string} text the body
+ * @param {string} [sent] the request's authorization. The user may have logged in again since.
  * @returns {UserError}
  */
-export function responseError(status, text) {
-  if (status === 401) window.dispatchEvent(new Event(sessionEnded))
+export function responseError(status, text, sent) {
+  if (status === 401 && sent === authorization()) window.dispatchEvent(new Event(sessionEnded))
   try {
     const body = JSON.parse(text)
     const { code, hint } = body.error ?? body.details?.[0]?.debug ?? body
@@ -65,7 +66,7 @@ function overNetwork(transfer) {
 export async function request(method, url, { body, headers, signal } = {}) {
   const options = { method, body, signal, headers: { Authorization: authorization(), ...headers } }
   const response = await overNetwork(fetch(url, options))
-  if (!response.ok) throw responseError(response.status, await overNetwork(response.text()))
+  if (!response.ok) throw responseError(response.status, await overNetwork(response.text()), options.headers.Authorization)
   return response
 }
 

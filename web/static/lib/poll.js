@@ -2,6 +2,8 @@
 import { h } from './dom.js'
 import { explain, isAbort } from './toast.js'
 
+const slowSeconds = 20
+
 /**
  * Runs load at start, and then repeatedly until signal is aborted, but not while the tab is hidden,
  * and never twice at once. start throws the first run's error. A later one shows as a banner until a
@@ -16,16 +18,21 @@ export function poller(seconds, signal, load) {
   signal.addEventListener('abort', () => banner.remove())
   let running = Promise.resolve()
 
+  const warn = (/** @type {string} */ reason) => {
+    if (signal.aborted) return
+    banner.textContent = `This page is out of date: ${reason}`
+    document.querySelector('#banners')?.append(banner)
+  }
   const attempt = async () => {
     if (signal.aborted) return
+    const overdue = setTimeout(warn, slowSeconds * 1000, 'The server is slow to answer.')
     try {
       await load()
       banner.remove()
     } catch (error) {
-      if (signal.aborted || isAbort(error)) return
-      banner.textContent = `This page is out of date: ${explain(error)}`
-      document.querySelector('#banners')?.append(banner)
+      if (!signal.aborted && !isAbort(error)) warn(explain(error))
     }
+    clearTimeout(overdue)
   }
   const refresh = () => (running = running.then(attempt, attempt))
   const tick = async () => {

@@ -5,7 +5,7 @@ import { ask } from '../../lib/dialog.js'
 import { plural } from '../../lib/format.js'
 import { toast } from '../../lib/toast.js'
 import { fileURL } from './gateway.js'
-import { encodePath, fileCommand, join, showPath } from './paths.js'
+import { encodePath, fileCommand, hasEscapes, join, showPath } from './paths.js'
 
 /** @typedef {import('./gateway.js').Entry} Entry */
 
@@ -63,7 +63,8 @@ export function renameEntry({ medium, path }, entry) {
     run: async ({ name }) => {
       if (name === showPath(entry.path)) return
       const from = join(path, entry.path)
-      const to = join(path, checkName(name))
+      const typed = checkName(name)
+      const to = join(path, hasEscapes(entry.path) ? typed.replace(/%5Cx([0-9A-F]{2})/g, '%$1') : typed)
       await request('MOVE', fileURL(medium, from), { headers: { Destination: fileURL(medium, to), Overwrite: 'F' } })
       toast(`Renamed ${label(entry)} to ${name}.`, fileCommand(['fs', 'mv'], [medium, from], [medium, to]))
     },

@@ -64,13 +64,21 @@ export function showPath(path) {
 }
 
 /**
+ * @param {string} path
+ * @returns {boolean} whether showPath escapes some of it
+ */
+export function hasEscapes(path) {
+  return decode(path) !== showPath(path)
+}
+
+/**
  * Writes a command of atoll about files, unless a name cannot be typed.
  * @param {string[]} words
  * @param {...[string, string]} files each a file system and a path
  * @returns {string | undefined}
  */
 export function fileCommand(words, ...files) {
-  if (files.some(([, path]) => decode(path) !== showPath(path))) return undefined
+  if (files.some(([, path]) => hasEscapes(path))) return undefined
   return shell('atoll', words, files.map(([name, path]) => `${name}:/${showPath(path)}`))
 }
 
