@@ -5,6 +5,7 @@ import { mediumLink } from '../lib/links.js'
 import { poll } from '../lib/poll.js'
 import { Table } from '../lib/table.js'
 import { button, card, pageHead, pill, select, when } from '../lib/widgets.js'
+import { kinds } from './media/kinds.js'
 
 /**
  * @typedef {object} ClusterEvent
@@ -15,9 +16,7 @@ import { button, card, pageHead, pill, select, when } from '../lib/widgets.js'
  * @property {string} [level]
  * @property {string} [object]
  * @property {string} [actor]
- * @property {string} [mediumKind]
- * @property {string} [version]
- * @property {string} [related]
+ * @property {import('../lib/types.js').Kind} [mediumKind]
  */
 
 const maxEvents = 10_000
@@ -30,10 +29,10 @@ const overlapMilliseconds = 60_000
  * @param {ClusterEvent} event
  * @returns {string[]} the text before its object, the object, and the text after
  */
-function sentence({ kind, text, object, version, related }) {
+function sentence({ kind, text, object, mediumKind }) {
   if (!object) return [text, '', '']
-  const name = version ? `${object}@${version}` : object
-  return ['call', 'security', 'controller'].includes(kind) ? [`${text}: `, name, related ? ` (${related})` : ''] : ['', name, ` ${text}`]
+  if (['call', 'security', 'controller'].includes(kind)) return [`${text}: `, object, '']
+  return [mediumKind ? `${kinds[mediumKind].noun} ` : '', object, ` ${text}`]
 }
 
 /**
