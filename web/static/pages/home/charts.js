@@ -67,6 +67,7 @@ export async function historyCharts(element, params, signal) {
   let refresh = async () => {}
   const range = select('Period', ranges, chosen ? String(params.get('range')) : '3600s', value => {
     history.replaceState(null, '', `#?range=${value}`)
+    element.closest('.page')?.setAttribute('data-address', location.hash)
     chosen = true
     refresh()
   })
