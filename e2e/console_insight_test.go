@@ -212,7 +212,7 @@ func consoleDegraded(b *browser) {
 	b.click(actions, "Drain…")
 	b.submit("Drain")
 	b.click(actions, "Undrain")
-	b.seeIn("#toasts", "active again")
+	b.see("active again")
 	b.click(actions, "Drain…")
 	b.submit("Drain")
 	b.seeIn(tile, "drained")

@@ -17,6 +17,8 @@ type line struct {
 	base atoll.Ordinal // first own ordinal
 	list []catalog.Ancestor
 	from []*foreign
+
+	placed atomic.Pointer[inheritedPlacement]
 }
 
 // newLine returns the line of a medium, nil if it is no clone.

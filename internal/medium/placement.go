@@ -3,6 +3,7 @@ package medium
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -48,7 +49,7 @@ func (p *placements) add(e entry, inherited bool) {
 }
 
 // Placement tells where the medium's segments are. For a clone it adds all segments in use of
-// its ancestors' last manifests, since any of them may hold what it shares. Its cost is
+// its ancestors' recent manifests, since any of them may hold what it shares. Its cost is
 // proportional to the number of segments.
 func (m *Medium) Placement(ctx context.Context) ([]Placement, error) {
 	p := placements{index: map[placementKey]int{}}
@@ -57,10 +58,32 @@ func (m *Medium) Placement(ctx context.Context) ([]Placement, error) {
 	if l == nil {
 		return p.list, nil
 	}
+	inherited, err := l.placement(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("find the replicas of medium %v: %w", m.id, err)
+	}
+	return append(p.list, inherited...), nil
+}
+
+// inheritedAge is for how long the placement of ancestors is reused.
+const inheritedAge = 30 * time.Second
+
+// inheritedPlacement is where the segments of a clone's ancestors were at a time.
+type inheritedPlacement struct {
+	list []Placement
+	at   time.Time
+}
+
+// placement loads the ancestors' manifests apart from those that reads use and wait for.
+func (l *line) placement(ctx context.Context) ([]Placement, error) {
+	if last := l.placed.Load(); last != nil && time.Since(last.at) < inheritedAge {
+		return last.list, nil
+	}
+	p := placements{index: map[placementKey]int{}}
 	for _, f := range l.from {
-		k, err := f.reload(ctx, f.now.Load())
+		k, err := newForeign(f.opts, f.id).current(ctx)
 		if err != nil {
-			return nil, fmt.Errorf("find the replicas of medium %v: %w", m.id, err)
+			return nil, err
 		}
 		for _, chunk := range k.chunks {
 			for _, e := range chunk {
@@ -70,6 +93,7 @@ func (m *Medium) Placement(ctx context.Context) ([]Placement, error) {
 			}
 		}
 	}
+	l.placed.Store(&inheritedPlacement{p.list, time.Now()})
 	return p.list, nil
 }
 

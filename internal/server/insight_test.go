@@ -70,10 +70,14 @@ func (c *insight) capacity(t *testing.T) {
 	rec, err := primary.volumes.Find(ctx, "disk")
 	ok(nil, err)
 	eventually(t, "closed", func() bool { return primary.volumes.CloseID(ctx, rec.ID) })
+	closed := time.Now()
 	eventually(t, "the space of the version", func() bool {
 		r, err := c.servers[2].control.GetCapacity(ctx, nil)
 		if err != nil || r.UsedBytes+r.VersionBytes+r.ReclaimableBytes+r.ReservedBytes+r.FreeBytes != r.TotalBytes {
 			t.Fatalf("capacity: %v, %v", r, err)
+		}
+		if r.VersionBytes < 3<<20 && time.Since(closed) > 5*time.Second { // a stalled catalog has missed the report at the close
+			_, _ = primary.control.Volume(ctx, "disk", true)
 		}
 		return r.VersionBytes >= 3<<20 && r.VersionBytes < 4<<20
 	})

@@ -20,7 +20,7 @@ const (
 type versionBytes struct {
 	sync.Mutex
 	sum   int64
-	stale bool
+	known bool // the last attempt succeeded
 	until time.Time
 }
 
@@ -38,7 +38,10 @@ func (b *Backend) GetCapacity(ctx context.Context, _ *atollv1.GetCapacityRequest
 func (b *Backend) sumVersionBytes(ctx context.Context) (sum int64, stale bool) {
 	last, begun := &b.versionBytes, time.Now()
 	last.Lock()
-	sum, stale, fresh := last.sum, last.stale, begun.Before(last.until)
+	sum, stale, fresh := last.sum, !last.known, begun.Before(last.until)
+	if !fresh { // others get the old sum meanwhile
+		last.until = begun.Add(versionBytesWait)
+	}
 	last.Unlock()
 	if fresh {
 		return sum, stale
@@ -48,11 +51,11 @@ func (b *Backend) sumVersionBytes(ctx context.Context) (sum int64, stale bool) {
 	now, err := b.cat.VersionBytes(ctx)
 	last.Lock()
 	defer last.Unlock()
-	if last.stale = err != nil; last.stale {
+	if last.known = err == nil; !last.known {
 		b.log.Debug("space of versions not known", "err", err)
 		last.until = time.Now().Add(5 * versionBytesWait)
 	} else {
 		last.sum, last.until = now, time.Now().Add(min(versionBytesReuse*time.Since(begun), versionBytesAge))
 	}
-	return last.sum, last.stale
+	return last.sum, !last.known
 }

@@ -79,10 +79,12 @@ func (c recordedCluster) Publish(ctx context.Context) (err error) {
 	return c.b.session().SetActivity(ctx, a)
 }
 
-// Fetch asks the servers that have run longest.
+// Fetch asks the servers that have run longest, those of this release first.
 func (c recordedCluster) Fetch(ctx context.Context, from time.Time) (answers [][]byte) {
 	asked := slices.SortedFunc(maps.Values(c.b.cat.State().Processes), func(p, q catalog.Process) int { return p.Started.Compare(q.Started) })
 	asked = slices.DeleteFunc(asked, func(p catalog.Process) bool { return p.ID == c.b.session().ID() })
+	same := slices.DeleteFunc(slices.Clone(asked), func(p catalog.Process) bool { return p.Version != c.b.opts.Version })
+	asked = append(same, slices.DeleteFunc(asked, func(p catalog.Process) bool { return p.Version == c.b.opts.Version })...)
 	asked = asked[:min(len(asked), historyPeers)]
 	var mu sync.Mutex
 	err := c.b.router.Others(ctx, func(p catalog.Process, client *api.Client) error {

@@ -21,15 +21,15 @@ const (
 	defaultPageItems = 100
 	maxPageItems     = 1000
 	maxPageBytes     = 1 << 20 // read; the item that exceeds it is the last
-	maxPageScan      = 10_000  // keys that are looked at
+	maxPageScan      = 10_000  // keys that are looked at, besides those that have expired and are not yet removed
 	maxShownKey      = 16 << 10
 )
 
 // ListKeys implements api.Insight.
 func (b *Backend) ListKeys(ctx context.Context, r *atollv1.ListKeysRequest) (*atollv1.ListKeysResponse, error) {
-	return atPrimary(ctx, b, r, func(ctx context.Context, rec catalog.Medium, r *atollv1.ListKeysRequest) (*atollv1.ListKeysResponse, error) {
+	return explainOlderPrimary(atPrimary(ctx, b, r, func(ctx context.Context, rec catalog.Medium, r *atollv1.ListKeysRequest) (*atollv1.ListKeysResponse, error) {
 		return readDatabase(ctx, b, rec, r.Name, r, listKeys)
-	})
+	}))
 }
 
 func (b *Backend) findDatabase(ctx context.Context, name string, _ any) (catalog.Medium, error) {

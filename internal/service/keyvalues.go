@@ -22,9 +22,9 @@ const (
 
 // GetKey implements api.Insight.
 func (b *Backend) GetKey(ctx context.Context, r *atollv1.GetKeyRequest) (*atollv1.GetKeyResponse, error) {
-	return atPrimary(ctx, b, r, func(ctx context.Context, rec catalog.Medium, r *atollv1.GetKeyRequest) (*atollv1.GetKeyResponse, error) {
+	return explainOlderPrimary(atPrimary(ctx, b, r, func(ctx context.Context, rec catalog.Medium, r *atollv1.GetKeyRequest) (*atollv1.GetKeyResponse, error) {
 		return readDatabase(ctx, b, rec, r.Name, r, getKey)
-	})
+	}))
 }
 
 // valuePage collects a page of a key's value.

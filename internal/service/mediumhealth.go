@@ -18,53 +18,72 @@ import (
 	"github.com/atollstore/atoll/internal/controller"
 	"github.com/atollstore/atoll/internal/disks"
 	"github.com/atollstore/atoll/internal/health"
-	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 )
 
 // GetMediumHealth implements api.Insight.
 func (b *Backend) GetMediumHealth(ctx context.Context, r *atollv1.GetMediumHealthRequest) (*atollv1.GetMediumHealthResponse, error) {
-	return atPrimary(ctx, b, r, b.mediumHealthHere)
+	return explainOlderPrimary(atPrimary(ctx, b, r, b.mediumHealthHere))
 }
 
-// mediumHealthHere is GetMediumHealth at the primary. That a medium does not open is an answer.
+// explainOlderPrimary puts into words the bare HTTP status of a server without InsightService.
+func explainOlderPrimary[R any](r *R, err error) (*R, error) {
+	if errors.Is(err, atoll.ErrUnsupported) {
+		err = api.WithHint(fmt.Errorf("the medium's primary runs an older release: %w", atoll.ErrUnsupported), "upgrade that server, or move the medium to an upgraded one")
+	}
+	return r, err
+}
+
+const fixNodes = `start the servers of the missing nodes ("atoll node ls")`
+
+// mediumHealthHere is GetMediumHealth at the primary. That a medium has failed is an answer;
+// that it is slow to open, or busy, is an error.
 func (b *Backend) mediumHealthHere(ctx context.Context, rec catalog.Medium, _ *atollv1.GetMediumHealthRequest) (*atollv1.GetMediumHealthResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
+	defer cancel()
 	out := &atollv1.GetMediumHealthResponse{Redundancy: rec.Policy.Redundancy()}
-	placed, err := b.placement(ctx, rec)
+	o, err := b.volumes.Acquire(ctx, rec)
+	if err == nil {
+		defer b.volumes.Put(o)
+		err = cmp.Or(o.Medium.Err(), o.Inside.Err())
+	}
 	st := b.cat.State()
 	problems := controller.DefectsOf(st, rec.ID)
-	switch {
+	switch failure, failed := failureOf(err); {
 	case err == nil:
+		placed, err := o.Medium.Placement(ctx)
+		if err != nil {
+			return nil, err
+		}
 		_, out.Server = b.servedBy(catalog.Head{Process: b.session().ID()})
-		problems = append(problems, describeReplicas(out, st, rec.Policy, placed)...)
-	case ctx.Err() != nil, errors.Is(err, atoll.ErrBusy), errors.Is(err, atoll.ErrNotExist), errors.Is(err, atoll.ErrClosed), errors.Is(err, mediaset.ErrMoved):
-		return nil, err
-	default:
-		cause, _, _ := strings.Cut(err.Error(), "\n")
-		problems = append(problems, catalog.Problem{
-			Code: "medium-failed", Severity: catalog.SeverityCritical, Text: "it cannot be used now: " + cause, Fix: cmp.Or(api.Hint(err), fixNodes),
+		problems = slices.DeleteFunc(problems, func(p catalog.Problem) bool { // its placement says that, and is newer
+			return p.Code == string(catalog.DefectIncomplete) || p.Code == string(catalog.DefectInDoubt)
 		})
+		problems = append(problems, describeReplicas(out, st, rec.Policy, placed)...)
+	case failed:
+		problems = append(problems, failure)
+	case controller.Summarize(problems).Grade != controller.Critical:
+		return nil, err
 	}
 	summary := controller.Summarize(problems)
 	out.Health, out.Problems = string(summary.Grade), health.ProblemMessages(summary.Problems)
 	return out, nil
 }
 
-const fixNodes = `start the servers of the missing nodes ("atoll node ls")`
-
-// placement opens a medium and tells where its segments are.
-func (b *Backend) placement(ctx context.Context, rec catalog.Medium) ([]medium.Placement, error) {
-	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
-	defer cancel()
-	o, err := b.volumes.Acquire(ctx, rec)
-	if err != nil {
-		return nil, err
+// failureOf returns the problem that an error of a medium shows, if it shows one.
+func failureOf(err error) (p catalog.Problem, failed bool) {
+	switch {
+	case errors.Is(err, atoll.ErrUnavailable):
+		p.Fix = fixNodes
+	case errors.Is(err, atoll.ErrNoSpace):
+		p.Fix = "free space or add a node"
+	case errors.Is(err, atoll.ErrCorrupt):
+		p.Fix = `"atoll verify" repairs what it can`
+	default:
+		return p, false
 	}
-	defer b.volumes.Put(o)
-	if err := cmp.Or(o.Medium.Err(), o.Inside.Err()); err != nil {
-		return nil, err
-	}
-	return o.Medium.Placement(ctx)
+	cause, _, _ := strings.Cut(err.Error(), "\n")
+	return catalog.Problem{Code: "medium-failed", Severity: catalog.SeverityCritical, Text: "it cannot be used now: " + cause, Fix: cmp.Or(api.Hint(err), p.Fix)}, true
 }
 
 // describeReplicas fills in the nodes of a medium and how many of them may fail, and returns

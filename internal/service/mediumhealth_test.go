@@ -1,10 +1,16 @@
 package service
 
 import (
+	"context"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
+	"connectrpc.com/connect"
+
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -65,6 +71,32 @@ func TestNodesOfReplicas(t *testing.T) {
 	}
 	if got, want := strings.Join(got, ""), "1 up 15 3 0 0 0 0\n2 up 15 3 1 0 0 0\n3 down 5 2 0 0 2 0\n4 up 10 1 0 0 0 7\n5 up 0 0 0 2 0 0\n"; got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
+
+// A medium that is slow to open, or busy, has not failed.
+func TestFailuresOfMedia(t *testing.T) {
+	for err, want := range map[error]string{
+		atoll.ErrUnavailable: "missing nodes", atoll.ErrNoSpace: "free space", atoll.ErrCorrupt: "verify",
+		atoll.ErrTimeout: "", context.DeadlineExceeded: "", atoll.ErrBusy: "", atoll.ErrFenced: "",
+	} {
+		if p, failed := failureOf(fmt.Errorf("open: %w", err)); failed != (want != "") || !strings.Contains(p.Fix, want) {
+			t.Errorf("%v: %+v, %v", err, p, failed)
+		}
+	}
+}
+
+func TestPrimaryOfAnOlderRelease(t *testing.T) {
+	older := httptest.NewServer(http.NotFoundHandler())
+	defer older.Close()
+	c, err := api.NewClient(older.URL, api.Credential{}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	_, err = explainOlderPrimary(c.Insight.ListKeys(t.Context(), connect.NewRequest(&atollv1.ListKeysRequest{})))
+	if !strings.Contains(fmt.Sprint(err), "older release") || !strings.Contains(api.Hint(err), "upgrade") {
+		t.Errorf("got %v", err)
 	}
 }
 

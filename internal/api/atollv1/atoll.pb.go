@@ -10227,7 +10227,7 @@ type GetCapacityResponse struct {
 	ReservedBytes    int64                  `protobuf:"varint,5,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`          // set aside for repair, compaction and open segments
 	FreeBytes        int64                  `protobuf:"varint,6,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	DefaultReplicas  int32                  `protobuf:"varint,7,opt,name=default_replicas,json=defaultReplicas,proto3" json:"default_replicas,omitempty"`
-	Stale            bool                   `protobuf:"varint,8,opt,name=stale,proto3" json:"stale,omitempty"` // the catalog does not answer: version_bytes is as last known, or 0
+	Stale            bool                   `protobuf:"varint,8,opt,name=stale,proto3" json:"stale,omitempty"` // the catalog has not answered: version_bytes is as last known, or 0
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -10864,8 +10864,8 @@ func (x *ListKeysRequest) GetLimit() int32 {
 type ListKeysResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Keys  []*Key                 `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
-	// Empty after the last page. A page looks at 10,000 keys at most, so one without keys
-	// need not be the last.
+	// Empty after the last page. A page looks at 10,000 unexpired keys at most, so one
+	// without keys need not be the last.
 	Cursor        []byte `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"`
 	Total         int64  `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"` // keys in the database
 	unknownFields protoimpl.UnknownFields

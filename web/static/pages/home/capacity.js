@@ -33,7 +33,8 @@ export async function capacityCard(card, signal) {
         amount(field) > 0 && h('i', { class: colour, style: { width: `${(100 * amount(field) / total).toFixed(2)}%` } }))),
       h('ul', { class: 'parts' },
         parts.map(({ field, label, colour, help }) =>
-          h('li', { title: help }, h('i', { class: `swatch ${colour}` }), h('span', {}, label), h('b', {}, bytes(amount(field))))),
+          h('li', { title: help }, h('i', { class: `swatch ${colour}` }), h('span', {}, label),
+            h('b', {}, field === 'versionBytes' && capacity.stale && !amount(field) ? 'unknown' : bytes(amount(field))))),
         h('li', { class: 'soft total' }, h('span', {}, 'Raw space of the nodes that are up'), h('b', {}, bytes(total)))))
   })
 }

@@ -58,18 +58,24 @@ function replica({ id, host, condition, up, bytes: held, segments, unverified, i
 }
 
 /**
- * Runs load, and shows the server's refusal in the card: the rest of the page is of use without it.
+ * Keeps a card current, and shows the server's error in it: the rest of the page is of use without it.
+ * A lack of permission ends that, because the server logs each refusal.
  * @param {HTMLElement} element
  * @param {string} title
+ * @param {AbortSignal} signal
  * @param {() => Promise<void>} load
  */
-async function orRefusal(element, title, load) {
-  try {
-    await load()
-  } catch (error) {
-    if (!(error instanceof UserError)) throw error
-    update(element, cardHead(title, pill('unknown')), h('p', { class: 'soft' }, explain(error)))
-  }
+function pollCard(element, title, signal, load) {
+  const denied = new AbortController()
+  return poll(5, AbortSignal.any([signal, denied.signal]), async () => {
+    try {
+      await load()
+    } catch (error) {
+      if (!(error instanceof UserError)) throw error
+      if (error.status === 403) denied.abort()
+      update(element, cardHead(title, pill('unknown')), h('p', { class: 'soft' }, explain(error)))
+    }
+  })
 }
 
 /**
@@ -78,14 +84,14 @@ async function orRefusal(element, title, load) {
  * @param {AbortSignal} signal
  */
 function replicasCard(element, name, signal) {
-  return poll(5, signal, () => orRefusal(element, 'Replicas', async () => {
+  return pollCard(element, 'Replicas', signal, async () => {
     const answer = await call('InsightService/GetMediumHealth', { name }, signal)
     update(element,
       cardHead('Replicas', pill(redundancy(answer.redundancy)), pill(answer.health, healthTones[answer.health])),
       h('p', {}, tolerance(answer)),
       problemList(answer.problems),
       answer.nodes && h('ul', { class: 'disks replicas' }, answer.nodes.map(replica)))
-  }))
+  })
 }
 
 /**
@@ -101,8 +107,8 @@ function clientsCard(element, { name, kind }, signal) {
       { title: 'Protocol', cell: client => protocols[client.protocol] ?? client.protocol },
       {
         title: 'Client', class: 'name',
-        cell: ({ address, name, user, version, state }) => [
-          address ?? h('span', { class: 'soft' }, 'not shown'),
+        cell: ({ protocol, address, name, user, version, state, since }) => [
+          address ?? h('span', { class: 'soft' }, protocol === 'redis' || !since ? 'not shown' : 'Unix socket'),
           h('span', { class: 'soft' }, [name, user && `user ${user}`, version && `version ${version}`, state].flatMap(text => text ? [` · ${text}`] : [])),
         ],
       },
@@ -111,13 +117,13 @@ function clientsCard(element, { name, kind }, signal) {
     ],
   })
   const missing = h('p', { class: 'soft' })
-  return poll(5, signal, () => orRefusal(element, 'Clients', async () => {
+  return pollCard(element, 'Clients', signal, async () => {
     const { clients = [], total = 0, unanswered } = await call('InsightService/ListClients', { name }, signal)
     table.setRows(/** @type {Client[]} */ (clients).map((client, index) => ({ ...client, index })))
     missing.hidden = total <= clients.length && !unanswered
-    update(missing, total > clients.length && `${plural(total - clients.length, 'more client')} not listed. `, unanswered && `No answer from ${unanswered.join(', ')}.`)
+    update(missing, total > clients.length && `${plural(total - clients.length, 'more client')} not listed. `, unanswered && `Missing: the clients of ${unanswered.join(', ')} (no answer, or an older release).`)
     if (table.element.parentNode !== element) element.replaceChildren(cardHead('Clients'), table.element, missing)
-  }))
+  })
 }
 
 /**
@@ -128,6 +134,6 @@ function clientsCard(element, { name, kind }, signal) {
  */
 export async function healthPanel(element, medium, signal) {
   const [replicas, clients] = ['Replicas', 'Clients'].map(title => card(cardHead(title), h('p', { class: 'soft' }, 'Loading…')))
-  add(element, h('div', { class: 'cards medium-health' }, replicas, clients))
+  add(element, h('div', { class: 'medium-health' }, replicas, clients))
   await Promise.all([replicasCard(replicas, medium.name, signal), clientsCard(clients, medium, signal)])
 }

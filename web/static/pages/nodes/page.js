@@ -59,7 +59,8 @@ function disk(node, all, actions) {
  */
 function serverLine({ api, roles = [], version, started, media, answering }) {
   return h('p', { class: 'soft server' }, h('span', { class: 'mono' }, api ?? 'server'), answering && ' (this server)',
-    ` · ${roles.join(', ')} · ${version} · started `, when(started), !!media && ` · primary of ${plural(media, 'medium', 'media')}`)
+    h('br'), `${roles.join(', ')} · ${version}`,
+    h('br'), 'started ', when(started), !!media && ` · ${plural(media, 'medium', 'media')} open`)
 }
 
 /**
