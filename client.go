@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/pki"
+	"github.com/atollstore/atoll/internal/textfile"
 )
 
 // Options says which cluster to connect to, and how. The zero Options are for
@@ -101,11 +102,11 @@ func (o *Options) complete() error {
 		o.Credential = os.Getenv("ATOLL_TOKEN")
 	}
 	if file := os.Getenv("ATOLL_TOKEN_FILE"); o.Credential == "" && file != "" {
-		text, err := os.ReadFile(file)
+		token, err := textfile.ReadToken(file)
 		if err != nil {
 			return fmt.Errorf("read credential: %v: %w", err, ErrInvalid)
 		}
-		o.Credential = strings.TrimSpace(string(text))
+		o.Credential = token
 	}
 	return nil
 }

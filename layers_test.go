@@ -18,6 +18,8 @@ var layers = map[string]int{
 	"python":         1, // the embedded module
 	"web":            1, // the console
 
+	"internal/textfile": 1,
+
 	"internal/budget": 2,
 	"internal/kv":     2,
 	"internal/lua":    2,

@@ -7,9 +7,10 @@ import (
 	"net"
 	"net/url"
 	"os"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/atollstore/atoll/internal/textfile"
 )
 
 // conf is what is read from client.conf.
@@ -24,68 +25,52 @@ type conf struct {
 
 // readConf reads a client.conf.
 func readConf(path string) (*conf, error) {
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return nil, err
 	}
-	keys := map[string]string{}
-	for line := range strings.Lines(string(text)) {
-		key, value, ok := strings.Cut(strings.TrimSpace(line), "=")
-		if ok && !strings.HasPrefix(key, "#") {
-			keys[strings.TrimSpace(key)] = strings.TrimSpace(value)
-		}
+	keys, err := parseConfFile(text)
+	if err != nil {
+		return nil, err
 	}
-	c := &conf{precise: yes(keys["atoll.preciseOpen"]), writeback: yes(keys["atoll.writeback"]), token: keys["atoll.token"]}
+	c := &conf{token: keys.text("atoll.token")}
+	if c.precise, err = keys.boolean("atoll.preciseOpen"); err != nil {
+		return nil, err
+	}
+	if c.writeback, err = keys.boolean("atoll.writeback"); err != nil {
+		return nil, err
+	}
 	if c.token == "" {
 		c.token = os.Getenv("ATOLL_TOKEN")
 	}
-	for addr := range strings.SplitSeq(keys["mds.listen.addr"], ",") {
+	for addr := range strings.SplitSeq(keys.text("mds.listen.addr"), ",") {
 		if addr = strings.TrimSpace(addr); addr == "" {
 			continue
 		}
 		if err := checkServer(addr); err != nil {
-			return nil, err
+			return nil, keys.refuse("mds.listen.addr", err)
 		}
 		c.servers = append(c.servers, addr)
 	}
 	if len(c.servers) == 0 {
 		return nil, fmt.Errorf("mds.listen.addr is missing")
 	}
-	if c.timeout, err = milliseconds(keys["atoll.timeoutMS"], 20*time.Second); err != nil {
+	if c.timeout, err = keys.milliseconds("atoll.timeoutMS", 20*time.Second); err != nil {
 		return nil, err
 	}
-	if c.ioTimeout, err = milliseconds(keys["atoll.ioTimeoutMS"], 45*time.Second); err != nil {
+	if c.ioTimeout, err = keys.milliseconds("atoll.ioTimeoutMS", 45*time.Second); err != nil {
 		return nil, err
 	}
-	if file := keys["atoll.caFile"]; file != "" {
+	if file := keys.text("atoll.caFile"); file != "" {
 		if c.tls, err = trust(file); err != nil {
-			return nil, err
+			return nil, keys.refuse("atoll.caFile", err)
 		}
 	}
 	c.dataTLS = c.tls
-	if cert := keys["atoll.certFile"]; cert != "" {
-		c.dataTLS = show(c.tls, cert, keys["atoll.keyFile"])
+	if cert := keys.text("atoll.certFile"); cert != "" {
+		c.dataTLS = show(c.tls, cert, keys.text("atoll.keyFile"))
 	}
 	return c, nil
-}
-
-func yes(value string) bool {
-	switch strings.ToLower(value) {
-	case "1", "true", "yes", "on":
-		return true
-	}
-	return false
-}
-
-func milliseconds(value string, def time.Duration) (time.Duration, error) {
-	if value == "" {
-		return def, nil
-	}
-	ms, err := strconv.ParseFloat(value, 64)
-	if err != nil {
-		return 0, fmt.Errorf("%q: want milliseconds", value)
-	}
-	return max(50*time.Millisecond, time.Duration(ms*float64(time.Millisecond))), nil
 }
 
 // checkServer refuses what is no address of a server.
@@ -108,12 +93,12 @@ func checkServer(addr string) error {
 
 // trust returns settings that trust the authorities in a file.
 func trust(file string) (*tls.Config, error) {
-	pem, err := os.ReadFile(file)
+	pem, err := textfile.Read(file)
 	if err != nil {
 		return nil, err
 	}
 	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(pem) {
+	if !pool.AppendCertsFromPEM([]byte(pem)) {
 		return nil, fmt.Errorf("%s holds no certificate", file)
 	}
 	return &tls.Config{RootCAs: pool, MinVersion: tls.VersionTLS12}, nil
@@ -130,7 +115,7 @@ func show(base *tls.Config, certFile, keyFile string) *tls.Config {
 		keyFile = certFile
 	}
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		pair, err := tls.LoadX509KeyPair(certFile, keyFile)
+		pair, err := textfile.KeyPair(certFile, keyFile)
 		return &pair, err
 	}
 	return c

@@ -31,10 +31,12 @@ Keys of client.conf that are read (all others are ignored):
     atoll.writeback        true: a write may return before it is on disk
 """
 
+import codecs
 import errno
 import itertools
 import json
 import os
+import re
 import socket
 import struct
 import threading
@@ -621,40 +623,96 @@ _WORKERS = 8  # threads for reads and writes in the background
 _REPEATABLE = frozenset(["open", "close", "stat", "listdir", "extend", "changeowner", "clusterid", "poolsets"])
 
 
+_QUOTES = [(q[0], q[1]) if _PY3 else (q[0].encode("utf-8"), q[1].encode("utf-8"))
+           for q in (u'""', u"''", u"\u201c\u201d", u"\u2018\u2019")]
+
+
+def _conf_value(text):
+    # type: (str) -> str
+    """A value without the spaces and quotes around it, and without a comment after it."""
+    for left, right in _QUOTES:
+        quoted = re.match(r"\s*%s(.*?)%s\s*([#;].*)?$" % (left, right), text)
+        if quoted and right not in quoted.group(1):
+            return quoted.group(1)
+    return re.split(r"[ \t][#;]", text)[0].strip()
+
+
+def _conf_entries(path):
+    # type: (str) -> dict[str, tuple[str, int]]
+    """Value and line by key in lower case, as cbd/conffile.go reads them."""
+    with open(_home(path), "rb") as f:
+        data = f.read((1 << 20) + 1)
+    if len(data) > 1 << 20:
+        raise ValueError("it is larger than 1 MiB")
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        data = data.decode("utf-16", "replace").encode("utf-8")
+    entries = {}
+    for number, raw in enumerate(data.splitlines(), 1):
+        if b"\0" in raw:
+            raise ValueError("line %d has a NUL byte; save the file as UTF-8" % number)
+        line = raw.replace(codecs.BOM_UTF8, b"")
+        key, assigns, value = (line.decode("utf-8", "replace") if _PY3 else line).partition("=")
+        key = key.strip().lower()
+        if assigns:
+            entries[key] = _conf_value(value), number
+        elif key.startswith(("atoll.", "mds.listen.addr")):
+            raise ValueError("line %d: want KEY=VALUE" % number)
+    return entries
+
+
+def _home(path):
+    # type: (str) -> str
+    """The path with "~" expanded, unless it exists as it is written."""
+    return path if os.path.lexists(path) else os.path.expanduser(path)
+
+
 class _Conf(object):
     """What is read from client.conf."""
 
     def __init__(self, path):
-        keys = {}
-        with open(path, "rb") as f:
-            text = f.read()
-        for line in (text.decode("utf-8", "replace") if _PY3 else text).splitlines():
-            line = line.strip()
-            if line and not line.startswith("#") and "=" in line:
-                key, value = line.split("=", 1)
-                keys[key.strip()] = value.strip()
-        self.servers = [a.strip() for a in keys.get("mds.listen.addr", "").split(",") if a.strip()]
+        self._entries = _conf_entries(path)
+        self.servers = [a.strip() for a in self._text("mds.listen.addr").split(",") if a.strip()]
         if not self.servers:
             raise ValueError("mds.listen.addr is missing")
-        self.ca_file = keys.get("atoll.caFile", "")
+        self.ca_file = _home(self._text("atoll.caFile"))
         for addr in self.servers:
-            _address(addr, self.ca_file)
-        self.timeout = self._seconds(keys, "atoll.timeoutMS", 20.0)
-        self.io_timeout = self._seconds(keys, "atoll.ioTimeoutMS", 45.0)
-        self.token = keys.get("atoll.token", "") or os.environ.get("ATOLL_TOKEN", "")
-        self.cert_file = keys.get("atoll.certFile", "")
-        self.key_file = keys.get("atoll.keyFile", "")
-        self.precise = self._yes(keys, "atoll.preciseOpen")
-        self.writeback = self._yes(keys, "atoll.writeback")
+            try:
+                _address(addr, self.ca_file)
+            except ValueError:
+                raise self._refusal("mds.listen.addr", "HOST:PORT")
+        self.timeout = self._seconds("atoll.timeoutMS", 20.0)
+        self.io_timeout = self._seconds("atoll.ioTimeoutMS", 45.0)
+        self.token = self._text("atoll.token") or os.environ.get("ATOLL_TOKEN", "")
+        self.cert_file = _home(self._text("atoll.certFile"))
+        self.key_file = _home(self._text("atoll.keyFile"))
+        self.precise = self._yes("atoll.preciseOpen")
+        self.writeback = self._yes("atoll.writeback")
 
-    @staticmethod
-    def _seconds(keys, name, default):
-        value = keys.get(name)
-        return max(0.05, float(value) / 1000) if value else default
+    def _text(self, key):
+        # type: (str) -> str
+        return self._entries.get(key.lower(), ("", 0))[0]
 
-    @staticmethod
-    def _yes(keys, name):
-        return keys.get(name, "").lower() in ("1", "true", "yes", "on")
+    def _refusal(self, key, want):
+        # type: (str, str) -> ValueError
+        value, line = self._entries[key.lower()]
+        return ValueError('line %d: %s: "%s": want %s' % (line, key, value, want))
+
+    def _seconds(self, key, default):
+        # type: (str, float) -> float
+        word = self._text(key).partition("#")[0]
+        try:
+            return max(0.05, float(word) / 1000) if word else default
+        except ValueError:
+            raise self._refusal(key, "milliseconds")
+
+    def _yes(self, key):
+        # type: (str) -> bool
+        word = self._text(key).partition("#")[0].lower()
+        if word in ("1", "true", "yes", "on"):
+            return True
+        if word in ("", "0", "false", "no", "off", "n", "f", "none", "disable", "disabled"):
+            return False
+        raise self._refusal(key, "true or false")
 
     def wrap(self, sock, host, cert_file=""):
         """TLS over a socket, with a server that proves to be host."""

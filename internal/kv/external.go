@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"strings"
 	"sync/atomic"
 
@@ -18,6 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/textfile"
 )
 
 // ExternalEtcd says how to reach an etcd that is run by others.
@@ -81,11 +81,11 @@ func (x ExternalEtcd) tlsConfig() (*tls.Config, error) {
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if x.CA != "" {
-		text, err := os.ReadFile(x.CA)
+		text, err := textfile.Read(x.CA)
 		if err != nil {
 			return nil, fmt.Errorf("read the CA: %w: %w", err, atoll.ErrInvalid)
 		}
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(text) {
+		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM([]byte(text)) {
 			return nil, fmt.Errorf("read the CA: %s holds no PEM certificate: %w", x.CA, atoll.ErrInvalid)
 		}
 	}
@@ -96,7 +96,7 @@ func (x ExternalEtcd) tlsConfig() (*tls.Config, error) {
 		return config, nil
 	}
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		pair, err := tls.LoadX509KeyPair(x.Cert, x.Key)
+		pair, err := textfile.KeyPair(x.Cert, x.Key)
 		if err != nil {
 			return nil, fmt.Errorf("read the client certificate %s: %w: %w", x.Cert, err, atoll.ErrInvalid)
 		}

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/kv"
+	"github.com/atollstore/atoll/internal/textfile"
 )
 
 // Every server polls the status of the etcd member that it uses. Controllers also
@@ -222,15 +221,21 @@ func (c *census) run(ctx context.Context, s *Membership) {
 
 // DialExternalEtcd connects to the etcd that the settings name.
 func DialExternalEtcd(ctx context.Context, cfg *Config, log *slog.Logger) (*kv.Etcd, error) {
-	x := kv.ExternalEtcd{Endpoints: cfg.Etcd, CA: cfg.EtcdCA, Cert: cfg.EtcdCert, Key: cfg.EtcdKey, User: cfg.EtcdUser, Password: cfg.EtcdPassword, Quota: cfg.EtcdQuota}
-	if cfg.EtcdPasswordFile != "" {
-		text, err := os.ReadFile(cfg.EtcdPasswordFile)
-		if err != nil {
-			return nil, fmt.Errorf("setting etcd-password-file: %w: %w", err, atoll.ErrInvalid)
-		}
-		x.Password = strings.TrimRight(string(text), "\r\n")
+	x := kv.ExternalEtcd{Endpoints: cfg.Etcd, CA: cfg.EtcdCA, Cert: cfg.EtcdCert, Key: cfg.EtcdKey, User: cfg.EtcdUser, Quota: cfg.EtcdQuota}
+	var client *kv.Etcd
+	dial := func(password string) (err error) {
+		x.Password = password
+		client, err = x.Dial(ctx, log)
+		return err
 	}
-	client, err := x.Dial(ctx, log)
+	var err error
+	if cfg.EtcdPasswordFile == "" {
+		err = dial(cfg.EtcdPassword)
+	} else if file, unreadable := textfile.ReadPassword(cfg.EtcdPasswordFile); unreadable != nil {
+		err = fmt.Errorf("setting etcd-password-file: %w: %w", unreadable, atoll.ErrInvalid)
+	} else {
+		_, err = file.Try(dial)
+	}
 	if errors.Is(err, atoll.ErrDenied) {
 		err = api.WithHint(err, "check --etcd-ca, --etcd-cert, --etcd-key, --etcd-user and --etcd-password-file")
 	}

@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/textfile"
 )
 
 // Names of the files in a directory.
@@ -132,7 +133,7 @@ func ServerFiles(cert, key, clientCA string) (*tls.Config, error) {
 	c := &tls.Config{MinVersion: tls.VersionTLS12}
 	var err error
 	if cert != "" {
-		pair, err := tls.LoadX509KeyPair(cert, key)
+		pair, err := textfile.KeyPair(cert, key)
 		if err != nil {
 			return nil, fileError("load certificate "+cert+" with key "+key, err)
 		}
@@ -159,7 +160,7 @@ func ClientFiles(ca, cert, key, serverName string) (*tls.Config, error) {
 		}
 	}
 	if cert != "" || key != "" {
-		pair, err := tls.LoadX509KeyPair(cert, key)
+		pair, err := textfile.KeyPair(cert, key)
 		if err != nil {
 			return nil, fileError("load certificate "+cert+" with key "+key, err)
 		}
@@ -169,12 +170,12 @@ func ClientFiles(ca, cert, key, serverName string) (*tls.Config, error) {
 }
 
 func loadPool(name string) (*x509.CertPool, error) {
-	data, err := readFile(name)
+	data, err := readFile(textfile.ExpandHome(name))
 	if err != nil {
 		return nil, err
 	}
 	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(data) {
+	if text, err := textfile.Decode(data); err != nil || !pool.AppendCertsFromPEM([]byte(text)) {
 		return nil, fmt.Errorf("load CA certificates from %s: there are none: %w", name, atoll.ErrInvalid)
 	}
 	return pool, nil
