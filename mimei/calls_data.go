@@ -168,7 +168,8 @@ func (c *Client) Hkeys(dbsid, key string) ([]string, error) {
 	return ask[[]string](c, "Hkeys", dbsid, key)
 }
 
-// Hscan returns fields in ascending order.
+// Hscan returns fields in ascending order. match is a regular expression, or "glob:"
+// and a pattern as in Redis.
 func (c *Client) Hscan(dbsid, key, beginfield, match string, count int, inclusive bool) ([]FVPair, error) {
 	return ask[[]FVPair](c, "Hscan", dbsid, key, beginfield, match, count, inclusive)
 }

@@ -45,7 +45,8 @@ func (c *Client) MFGetMimeType(fsid string) (string, error) {
 }
 
 // MFReaddir returns the next count entries of a directory in the order of their
-// names, all that are left if count is not positive; none at the end.
+// names, all that are left if count is not positive. At the end there are none, but
+// a count of 0 then lists the whole directory again.
 func (c *Client) MFReaddir(fsid string, count ...int) ([]*FileInfo, error) {
 	return ask[[]*FileInfo](c, "MFReaddir", flat(count, fsid)...)
 }

@@ -146,7 +146,8 @@ func (c calls) names(ctx context.Context, dbsid string, kind db.Kind, key string
 	return out, err
 }
 
-// Hscan returns fields in ascending order.
+// Hscan returns fields in ascending order. match is a regular expression, or "glob:"
+// and a pattern as in Redis.
 func (c calls) Hscan(ctx context.Context, dbsid, key, beginfield, match string, count int, inclusive bool) ([]mimei.FVPair, error) {
 	s, err := newScan(beginfield, match, count, inclusive, false)
 	if err != nil {

@@ -37,6 +37,7 @@ type file struct {
 	ino   uint64
 	list  []*mimei.FileInfo // of a directory, what MFReaddir has not given yet
 	begun bool
+	ended bool // the caller of MFReaddir knows that nothing is left
 	typed bool // it may have a mark of MFSetObject
 }
 
@@ -592,7 +593,8 @@ func (h *handle) mimeType(ctx context.Context, t tree, ino uint64) (string, erro
 }
 
 // MFReaddir returns the next count entries of a directory in the order of their
-// names, all that are left if count is not positive; none at the end.
+// names, all that are left if count is not positive. At the end there are none, but
+// a count of 0 then lists the whole directory again.
 func (c calls) MFReaddir(ctx context.Context, fsid string, count ...int) ([]*mimei.FileInfo, error) {
 	h, t, ino, err := c.s.file(ctx, fsid, false)
 	if err != nil {
@@ -601,13 +603,15 @@ func (c calls) MFReaddir(ctx context.Context, fsid string, count ...int) ([]*mim
 	f := h.file
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !f.begun {
+	again := f.ended && len(count) > 0 && count[0] == 0
+	if !f.begun || again {
 		if f.list, err = t.page(ctx, ino, "", 0); err != nil {
 			return nil, err
 		}
 		f.begun = true
 	}
 	n := len(f.list)
+	f.ended = len(count) == 0 || count[0] <= 0 || count[0] > n
 	if len(count) > 0 && count[0] > 0 {
 		n = min(n, count[0])
 	}

@@ -139,6 +139,11 @@ func changingDirectories(l *lab) {
 	}
 	l.is([]any{}, "MFReaddir", dir, -1)
 	l.is([]any{}, "MFReaddir", dir, 1)
+	for range 2 {
+		if got := names(l.do("MFReaddir", dir, 0)); !slices.Equal(got, []string{"a", "d", "f", "h", "z"}) {
+			l.t.Errorf("all entries, after the end: %v", got)
+		}
+	}
 }
 
 func copies(l *lab) {
