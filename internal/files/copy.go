@@ -27,8 +27,10 @@ import (
 type CopyOptions struct {
 	// Workers is how many requests are under way at once (8).
 	Workers int
-	// All copies also what is there already with the same size and time.
+	// All copies also what is there already with the same size, time and checksums.
 	All bool
+	// Quick skips files with the same size and time without comparing checksums.
+	Quick bool
 	// Owners keeps users and groups, which needs root where local files are written.
 	Owners bool
 	// Verify reads back everything that was written, also what was there, and compares
@@ -263,12 +265,10 @@ func (c *copier) uploadFile(ctx context.Context, from, to string, st os.FileInfo
 		return local(err)
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	if old != nil && !c.o.All && old.Type == TypeFile && old.Size == st.Size() && sameTime(old.Time, st.ModTime()) {
-		c.same.Add(1)
-		if c.o.Verify {
-			return c.verify(ctx, f, to, st.Size())
+	if old != nil {
+		if skip, err := c.skip(ctx, from, st, to, *old); skip || err != nil {
+			return err
 		}
-		return nil
 	}
 	c.o.Begin(to, st.Size())
 	a := c.attrsOf(st)
@@ -487,13 +487,10 @@ func (c *copier) download(ctx context.Context, from, to string, e Entry) error {
 		c.o.Skip(c.tree.name + ":/" + from)
 		return nil
 	}
-	st, err := os.Lstat(to)
-	if err == nil && !c.o.All && st.Mode().IsRegular() && st.Size() == e.Size && sameTime(st.ModTime(), e.Time) {
-		c.same.Add(1)
-		if c.o.Verify {
-			return c.verifyLocal(ctx, from, to, e.Size)
+	if st, err := os.Lstat(to); err == nil {
+		if skip, err := c.skip(ctx, to, st, from, e); skip || err != nil {
+			return err
 		}
-		return nil
 	}
 	c.o.Begin(from, e.Size)
 	part := partName(to, c.tree.name+":"+from+e.ETag, e.Size, e.Time)

@@ -15,6 +15,6 @@
 // under a name of its own, which is renamed when all are there; a copy that was cut
 // short finds that file again, compares checksums piece by piece, and sends only what
 // is missing. Every piece carries a checksum that the other side verifies. Files that
-// are there already, with the same size and time, are left out. What comes from a
+// are there already, with the same time and content, are left out. What comes from a
 // pipe is one request, whose checksum follows it as a trailer.
 package files
