@@ -445,14 +445,14 @@ func (b *Backend) restoreVersionHere(ctx context.Context, rec catalog.Medium, r 
 
 // SetSchedule implements api.Versions.
 func (b *Backend) SetSchedule(ctx context.Context, r *atollv1.SetScheduleRequest) (*atollv1.SetScheduleResponse, error) {
-	if _, err := settings.ParseSchedule(r.Schedule); err != nil {
+	text, err := settings.NormalizeSchedule(r.Schedule)
+	if err != nil {
 		return nil, err
 	}
 	rec, err := b.volumes.FindAny(ctx, r.Name)
 	if err != nil {
 		return nil, err
 	}
-	text := strings.ReplaceAll(r.Schedule, " ", "")
 	if err := b.cat.SetSchedule(ctx, rec.ID, text); err != nil {
 		return nil, err
 	}
