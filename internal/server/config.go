@@ -2,23 +2,23 @@ package server
 
 import (
 	"fmt"
+	"log/slog"
 	"net"
 	"net/url"
 	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/pelletier/go-toml/v2"
 	"github.com/spf13/pflag"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/textfile"
 )
 
 // Config is what a server can be told. Each field has a flag (--disk-limit), an
@@ -93,16 +93,8 @@ func str(field func(*Config) *string) (func(*Config, string) error, func(*Config
 }
 
 func strs(field func(*Config) *[]string) (func(*Config, string) error, func(*Config) string) {
-	return func(c *Config, v string) error {
-			*field(c) = nil
-			for _, s := range strings.Split(v, ",") {
-				if s = strings.TrimSpace(s); s != "" {
-					*field(c) = append(*field(c), s)
-				}
-			}
-			return nil
-		},
-		func(c *Config) string { return strings.Join(*field(c), ",") }
+	return func(c *Config, v string) error { *field(c) = splitList(v); return nil },
+		func(c *Config) string { return joinList(*field(c)) }
 }
 
 func num(field func(*Config) *int, low, high int) (func(*Config, string) error, func(*Config) string) {
@@ -129,9 +121,9 @@ func boolean(field func(*Config) *bool) (func(*Config, string) error, func(*Conf
 		func(c *Config) string { return strconv.FormatBool(*field(c)) }
 }
 
-func size(field func(*Config) *int64) (func(*Config, string) error, func(*Config) string) {
+func size(field func(*Config) *int64, parse func(string) (int64, error)) (func(*Config, string) error, func(*Config) string) {
 	return func(c *Config, v string) error {
-			n, err := atoll.ParseSize(v)
+			n, err := parse(v)
 			if err != nil {
 				return err
 			}
@@ -143,44 +135,14 @@ func size(field func(*Config) *int64) (func(*Config, string) error, func(*Config
 
 func span(field func(*Config) *time.Duration) (func(*Config, string) error, func(*Config) string) {
 	return func(c *Config, v string) error {
-			d, err := parseSpan(v)
+			d, err := atoll.ParseDuration(v)
 			if err != nil {
 				return err
 			}
 			*field(c) = d
 			return nil
 		},
-		func(c *Config) string { return formatSpan(*field(c)) }
-}
-
-// parseSpan reads a time such as 90m, 24h or 7d.
-func parseSpan(text string) (time.Duration, error) {
-	bad := fmt.Errorf("want a duration such as 90m, 24h or 7d: %w", atoll.ErrInvalid)
-	if days, ok := strings.CutSuffix(text, "d"); ok {
-		n, err := strconv.Atoi(days)
-		if err != nil || n < 0 || n > 36500 {
-			return 0, bad
-		}
-		return time.Duration(n) * 24 * time.Hour, nil
-	}
-	d, err := time.ParseDuration(text)
-	if err != nil || d < 0 {
-		return 0, bad
-	}
-	return d, nil
-}
-
-// formatSpan is the inverse of parseSpan.
-func formatSpan(d time.Duration) string {
-	for _, u := range []struct {
-		unit time.Duration
-		name string
-	}{{time.Hour, "h"}, {time.Minute, "m"}, {time.Second, "s"}} {
-		if d >= u.unit && d%u.unit == 0 {
-			return strconv.FormatInt(int64(d/u.unit), 10) + u.name
-		}
-	}
-	return d.String()
+		func(c *Config) string { return atoll.FormatDuration(*field(c)) }
 }
 
 // settings returns the table of all settings, in the order of help texts.
@@ -236,15 +198,15 @@ func settings() []setting {
 	add("etcd-password-file", "", "file with that user's password", s, g)
 	s, g = str(func(c *Config) *string { return &c.EtcdPassword })
 	add("etcd-password", "", "that user's password; set it in the configuration file or the environment, because other processes can read flags", s, g).secret = true
-	s, g = size(func(c *Config) *int64 { return &c.EtcdQuota })
+	s, g = size(func(c *Config) *int64 { return &c.EtcdQuota }, atoll.ParseSize)
 	add("etcd-quota", "2G", "--quota-backend-bytes of an external etcd before 3.6, which does not report it", s, g)
 	s, g = boolean(func(c *Config) *bool { return &c.EtcdMaintain })
 	add("etcd-maintain", "true", "controllers compact and defragment the external etcd and clear its NOSPACE alarm", s, g).boolean = true
 	s, g = num(func(c *Config) *int { return &c.Replicas }, 0, atoll.MaxCopies)
 	add("replicas", "0", "default replica count of new media (0: three, or the number of nodes if fewer)", s, g)
-	s, g = size(func(c *Config) *int64 { return &c.Memory })
+	s, g = size(func(c *Config) *int64 { return &c.Memory }, atoll.ParseSize)
 	add("memory", "1G", "memory limit of the whole server, at least 320M", s, g)
-	s, g = size(func(c *Config) *int64 { return &c.DiskLimit })
+	s, g = size(func(c *Config) *int64 { return &c.DiskLimit }, atoll.ParseSize)
 	add("disk-limit", "0B", "capacity limit of each storage node (0B: the whole disk)", s, g)
 	s, g = num(func(c *Config) *int { return &c.Spare }, 0, 64)
 	add("spare", "3", "prewritten 64 MiB segment files kept ready on each disk", s, g)
@@ -254,9 +216,9 @@ func settings() []setting {
 	add("rack", "", "name of this machine's rack as a failure domain", s, g)
 	s, g = span(func(c *Config) *time.Duration { return &c.RepairFrom })
 	add("repair-after", "5m", "how long a node may be down before its data is repaired onto other nodes; the leader's value applies", s, g)
-	s, g = size(func(c *Config) *int64 { return &c.RepairRate })
+	s, g = size(func(c *Config) *int64 { return &c.RepairRate }, atoll.ParseRate)
 	add("repair-rate", "0B", "repair bandwidth limit per node, in bytes per second (0B: unlimited while idle, a share under client load)", s, g)
-	s, g = size(func(c *Config) *int64 { return &c.ScrubRate })
+	s, g = size(func(c *Config) *int64 { return &c.ScrubRate }, atoll.ParseRate)
 	add("scrub-rate", "32M", "background scrub rate per node, in bytes per second; lower under client load (0B: no scrub)", s, g)
 	s, g = span(func(c *Config) *time.Duration { return &c.ScrubEvery })
 	add("scrub-every", "7d", "pause between a node's scrub passes", s, g)
@@ -342,8 +304,11 @@ func LoadConfig(fs *pflag.FlagSet, environ []string) (*Config, error) {
 				if err != nil {
 					return nil, fmt.Errorf("flag --%s: %w", s.key, err)
 				}
-				value = strings.Join(list, ",")
+				value = joinList(list)
 			}
+		}
+		if s.secret && value == hiddenSecret {
+			return nil, fmt.Errorf("setting %s (%s): %s is how Atoll hides a secret; put the real value there: %w", s.key, origin, value, atoll.ErrInvalid)
 		}
 		if err := s.set(c, value); err != nil {
 			return nil, fmt.Errorf("setting %s = %q (%s): %w", s.key, value, origin, err)
@@ -366,110 +331,18 @@ func (c *Config) absolute() (err error) {
 		if *p == "" {
 			continue
 		}
-		if *p, err = filepath.Abs(*p); err != nil {
+		if *p, err = filepath.Abs(textfile.ExpandHome(*p)); err != nil {
 			return fmt.Errorf("path %s: %w", *p, err)
 		}
 	}
 	return nil
 }
 
-// configFile is a parsed TOML file.
-type configFile struct {
-	path   string
-	values map[string]fileValue
-}
-
-type fileValue struct {
-	text string
-	line int
-}
-
-// loadFile reads the TOML file that the flag or environment names, or the
-// default one if it is there.
-func loadFile(fs *pflag.FlagSet, env map[string]string) (configFile, error) {
-	path, must := "/etc/atoll/atoll.toml", false
-	if v, ok := env["ATOLL_CONFIG"]; ok {
-		path, must = v, true
-	}
-	if f := fs.Lookup("config"); f != nil && f.Changed {
-		path, must = f.Value.String(), true
-	}
-	out := configFile{path: path, values: map[string]fileValue{}}
-	text, err := os.ReadFile(path)
-	if os.IsNotExist(err) && !must {
-		return out, nil
-	}
-	if err != nil {
-		return out, fmt.Errorf("read configuration: %v: %w", err, atoll.ErrInvalid)
-	}
-	var raw map[string]any
-	if err := toml.Unmarshal(text, &raw); err != nil {
-		return out, fmt.Errorf("read configuration %s: %v: %w", path, err, atoll.ErrInvalid)
-	}
-	known := map[string]bool{}
-	for _, s := range settings() {
-		known[s.key] = true
-	}
-	keys := make([]string, 0, len(raw))
-	for k := range raw {
-		keys = append(keys, k)
-	}
-	sort.Strings(keys)
-	for _, k := range keys {
-		line := lineOf(string(text), k)
-		if !known[k] {
-			return out, fmt.Errorf("configuration %s:%d: unknown setting %q%s: %w", path, line, k, nearest(k, known), atoll.ErrInvalid)
-		}
-		out.values[k] = fileValue{tomlText(raw[k]), line}
-	}
-	return out, nil
-}
-
-// tomlText gives a value the form that the flag would have.
-func tomlText(v any) string {
-	if list, ok := v.([]any); ok {
-		parts := make([]string, len(list))
-		for i, e := range list {
-			parts[i] = fmt.Sprint(e)
-		}
-		return strings.Join(parts, ",")
-	}
-	return fmt.Sprint(v)
-}
-
-// lineOf finds the line that sets key.
-func lineOf(text, key string) int {
-	for i, l := range strings.Split(text, "\n") {
-		if k, _, ok := strings.Cut(l, "="); ok && strings.Trim(strings.TrimSpace(k), `"'`) == key {
-			return i + 1
-		}
-	}
-	return 0
-}
-
-// nearest suggests a known key that shares a prefix or contains the wrong one.
-func nearest(key string, known map[string]bool) string {
-	best, score := "", 2
-	for k := range known {
-		n := 0
-		for n < len(k) && n < len(key) && k[n] == key[n] {
-			n++
-		}
-		if n > score || n == score && k < best {
-			best, score = k, n
-		}
-	}
-	if best == "" {
-		return ""
-	}
-	return fmt.Sprintf("; did you mean %q?", best)
-}
-
 // check looks at what no single setting can know.
 func (c *Config) check() error {
 	for _, r := range c.Roles {
 		if r != "controller" && r != "node" && r != "gateway" {
-			return fmt.Errorf("role %q: want controller, node or gateway: %w", r, atoll.ErrInvalid)
+			return c.refuse("roles", "role %q: want controller, node or gateway", r)
 		}
 	}
 	if len(c.Roles) == 0 {
@@ -480,16 +353,16 @@ func (c *Config) check() error {
 			continue
 		}
 		if _, _, err := net.SplitHostPort(addr); err != nil {
-			return fmt.Errorf("setting %s = %q: want host:port: %w", name, addr, atoll.ErrInvalid)
+			return c.refuse(name, "want host:port")
 		}
 	}
 	if host, _, err := net.SplitHostPort(c.Listen); err == nil && c.Advertise == "" {
 		if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
-			return fmt.Errorf("setting listen = %q is a wildcard address: set --advertise to the address that other servers should use: %w", c.Listen, atoll.ErrInvalid)
+			return c.refuse("listen", "it is a wildcard address; set --advertise to the address that other servers should use")
 		}
 	}
 	if c.NBDAuth != "" && c.NBDAuth != "open" && c.NBDAuth != "users" {
-		return fmt.Errorf("setting nbd-auth = %q: want open or users: %w", c.NBDAuth, atoll.ErrInvalid)
+		return c.refuse("nbd-auth", "want open or users")
 	}
 	if p := listen.PolicyFor(loginChoice(c.NBDAuth), c.NBD); c.NBD != "none" && c.NBD != "" && p.TLS && !p.Login && (c.TLSCert == "" || c.TLSKey == "" || c.TLSCA == "") {
 		return fmt.Errorf("setting nbd = %q is beyond loopback: --nbd-auth open then requires --nbd-tls-cert, --nbd-tls-key and --nbd-tls-ca to authenticate clients: %w", c.NBD, atoll.ErrDenied)
@@ -504,7 +377,7 @@ func (c *Config) check() error {
 		return fmt.Errorf("--etcd-password and --etcd-password-file are mutually exclusive: %w", atoll.ErrInvalid)
 	}
 	if c.Memory < 64<<20 {
-		return fmt.Errorf("setting memory = %s: want at least 64M: %w", atoll.FormatSize(c.Memory), atoll.ErrInvalid)
+		return c.refuse("memory", "want at least 64M")
 	}
 	if c.Join != "" && c.Token == "" {
 		if _, err := os.Stat(filepath.Join(c.Data, member.RecordFile)); err != nil {
@@ -512,18 +385,21 @@ func (c *Config) check() error {
 		}
 	}
 	if c.CurveAuth != "" && c.CurveAuth != "trust" && c.CurveAuth != "strict" {
-		return fmt.Errorf("setting curve-auth = %q: want trust or strict: %w", c.CurveAuth, atoll.ErrInvalid)
+		return c.refuse("curve-auth", "want trust or strict")
 	}
 	if c.CurveSizes != "curve" && c.CurveSizes != "any" {
-		return fmt.Errorf("setting curve-sizes = %q: want curve or any: %w", c.CurveSizes, atoll.ErrInvalid)
+		return c.refuse("curve-sizes", "want curve or any")
 	}
 	for _, o := range c.Origins {
 		if u, err := url.Parse(o); o != "*" && (err != nil || u.Host == "" || o != strings.ToLower(u.Scheme+"://"+u.Host)) {
-			return fmt.Errorf("setting mimei-origins = %q: want scheme://host[:port] in lower case, or *: %w", o, atoll.ErrInvalid)
+			return c.refuse("mimei-origins", "%q: want scheme://host[:port] in lower case, or *", o)
 		}
 	}
+	if new(slog.Level).UnmarshalText([]byte(c.LogLevel)) != nil {
+		return c.refuse("log-level", "want debug, info, warn or error")
+	}
 	if c.LogFormat != "text" && c.LogFormat != "json" {
-		return fmt.Errorf("setting log-format = %q: want text or json: %w", c.LogFormat, atoll.ErrInvalid)
+		return c.refuse("log-format", "want text or json")
 	}
 	return nil
 }
@@ -582,8 +458,14 @@ func loginChoice(setting string) listen.Login {
 	return listen.LoginBeyondLoopback
 }
 
+// hiddenSecret is shown in the place of a secret.
+const hiddenSecret = "***"
+
 // Setting is a setting with its value and where that comes from.
 type Setting struct{ Key, Value, Origin string }
+
+// String returns the setting as a line of a configuration file.
+func (s Setting) String() string { return fmt.Sprintf("%-13s = %-28q # %s", s.Key, s.Value, s.Origin) }
 
 // Settings lists all settings. Secrets are not shown.
 func (c *Config) Settings() []Setting {
@@ -591,7 +473,7 @@ func (c *Config) Settings() []Setting {
 	for _, s := range settings() {
 		value := s.get(c)
 		if s.secret && value != "" {
-			value = "***"
+			value = hiddenSecret
 		}
 		out = append(out, Setting{s.key, value, c.origins[s.key]})
 	}
