@@ -108,15 +108,13 @@ func TestBadCommands(t *testing.T) {
 		code int
 		text string
 	}{
-		{"volume create x 0", 2, "no unit"},
+		{"volume create x 0", 2, "smallest volume"},
 		{"volume create x 10", 2, `10G for GiB`},
 		{"volume create x 10Q", 2, `unknown unit "Q"`},
 		{"volume create x G", 2, "want a number"},
 		{"volume create x -- -5G", 2, "want a number"},
 		{"volume create x 0B", 2, "smallest volume"},
 		{"volume create x 0G", 2, "smallest volume"},
-		{"volume create x 4097B", 2, "multiple of 4096, for example 8192"},
-		{"volume create x 10KB", 2, "multiple of 4096"},
 		{"volume create x 65T", 2, "64 TiB"},
 		{"volume create x 99999999999T", 2, "too large"},
 		{"volume create disk1 1G", 4, `"disk1"`},
@@ -130,7 +128,7 @@ func TestBadCommands(t *testing.T) {
 		{"volume url dissk1", 3, `did you mean "disk1"?`},
 		{"volume check disk2", 3, `did you mean "disk1"?`},
 		{"volume resize disc1 1G", 3, `did you mean "disk1"?`},
-		{"volume resize disk1 4097B", 2, "multiple of 4096"},
+		{"volume resize disk1 4097B", 2, "--shrink"},
 		{"volume resize disk1 32M", 2, "--shrink"},
 		{"volume rm dosk1 --yes", 3, `did you mean "disk1"?`},
 		{"volume rm disk1 --now", 2, "--yes"},

@@ -17,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli"
+	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/demo"
 )
 
@@ -92,7 +93,7 @@ func injectCommand(app *cli.App, verb, short string) *cobra.Command {
 		},
 	}
 	if verb == "slow" {
-		cmd.Flags().DurationVar(&delay, "delay", 100*time.Millisecond, "latency added to every disk operation")
+		client.DurationVar(cmd.Flags(), &delay, "delay", 100*time.Millisecond, "latency added to every disk operation")
 	}
 	return cmd
 }

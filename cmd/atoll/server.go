@@ -52,9 +52,9 @@ running server.`,
 			}
 			if showConfig {
 				for _, s := range cfg.Settings() {
-					fmt.Fprintf(cmd.OutOrStdout(), "%-13s = %-28q # %s\n", s.Key, s.Value, s.Origin)
+					fmt.Fprintln(cmd.OutOrStdout(), s)
 				}
-				return nil
+				return cfg.CheckStart()
 			}
 			log, err := newLogger(cfg.LogLevel, cfg.LogFormat)
 			if err != nil {
@@ -81,7 +81,7 @@ running server.`,
 		},
 	}
 	server.AddFlags(cmd.Flags())
-	cmd.Flags().BoolVar(&showConfig, "show-config", false, "print the settings with their origins and exit")
+	cmd.Flags().BoolVar(&showConfig, "show-config", false, "print the settings with their origins, check them and exit")
 	return cmd
 }
 

@@ -129,7 +129,7 @@ implies --exclusive unless the device is read-only.`,
 	cmd.Flags().StringVar(&o.Driver, "driver", DriverAny, "nbd (kernel driver), fuse (with a loop device) or any")
 	cmd.Flags().BoolVar(&o.Exclusive, "exclusive", false, "be the volume's only writable device on all machines")
 	cmd.Flags().BoolVar(&o.Force, "force", false, forceUsage)
-	cmd.Flags().DurationVar(&o.IOTimeout, "io-timeout", replay.DefaultTimeout, "how long requests wait for an unreachable volume before they fail")
+	client.DurationVar(cmd.Flags(), &o.IOTimeout, "io-timeout", replay.DefaultTimeout, "how long requests wait for an unreachable volume before they fail")
 	cmd.Flags().IntVar(&o.sectorBytes, "sector-size", 0, "512 or 4096 (default 512, or 4096 if the volume has a GPT for that)")
 	cmd.Flags().BoolVar(&o.replayJournal, "replay-journal", false, "show a read-only file system as it is after recovery")
 	_ = cmd.Flags().MarkHidden("replay-journal") // fails only for a flag that is not there

@@ -54,7 +54,7 @@ func (a *App) volumeBench() *cobra.Command {
 	cmd.Flags().IntVar(&o.depth, "depth", 32, "requests in flight")
 	cmd.Flags().IntVar(&o.conns, "connections", 1, "NBD connections")
 	cmd.Flags().StringVar(&o.blockStr, "block", "4K", "bytes per request, at most 32M")
-	cmd.Flags().DurationVar(&o.duration, "duration", 5*time.Second, "duration of the run")
+	client.DurationVar(cmd.Flags(), &o.duration, "duration", 5*time.Second, "duration of the run")
 	cmd.Flags().BoolVar(&o.fua, "fua", false, "make each write durable before its reply")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask before overwriting")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

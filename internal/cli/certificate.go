@@ -128,7 +128,7 @@ of the old CA are closed. Run the command again to change --after.`,
 			})
 		},
 	}
-	cmd.Flags().DurationVar(&after, "after", 30*24*time.Hour, "how long the old CA stays valid")
+	client.DurationVar(cmd.Flags(), &after, "after", 30*24*time.Hour, "how long the old CA stays valid")
 	cmd.Flags().BoolVar(&leaked, "leaked", false, "the old CA's key is compromised: rotate immediately and close connections that rely on it")
 	return cmd
 }

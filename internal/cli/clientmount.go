@@ -20,6 +20,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
+	"github.com/atollstore/atoll/internal/textfile"
 )
 
 // On a machine without a server a process of this program serves a mount: it carries the
@@ -39,7 +40,7 @@ func (a *App) clientMount(cmd *cobra.Command, what string, req *atollv1.MountReq
 	}
 	for flag, file := range map[string]string{"--token-file": a.TokenFile, "--ca-file": a.CAFile} {
 		if file != "" {
-			path, err := filepath.Abs(file)
+			path, err := filepath.Abs(textfile.ExpandHome(file))
 			if err != nil {
 				return err
 			}

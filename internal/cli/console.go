@@ -32,6 +32,9 @@ name and password.`,
 				if err != nil {
 					return err
 				}
+				if a.Output != "table" {
+					return a.Plain(map[string]any{"url": url, "expires": end.UTC()})
+				}
 				fmt.Fprintln(a.Out, url)
 				a.Hint("valid for one login, until %s", end.Local().Format(time.TimeOnly))
 				return nil

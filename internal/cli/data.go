@@ -50,7 +50,7 @@ it removes the volume that it created.`,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			o.Req.Name = volumeName(dest)
 			if sizeText != "" {
-				if o.Req.SizeBytes, err = client.ParseSize(sizeText); err != nil {
+				if o.Req.SizeBytes, err = a.volumeSize(sizeText); err != nil {
 					return err
 				}
 			}

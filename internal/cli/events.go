@@ -107,30 +107,7 @@ func eventLine(e *atollv1.Event) string {
 	if e.Actor != "" {
 		text += ", by " + e.Actor
 	}
-	return strings.Join(append(parts, text), "  ")
-}
-
-// parseSince reads how long ago, or when.
-func parseSince(s string, now time.Time) (time.Time, error) {
-	if days, ok := strings.CutSuffix(s, "d"); ok {
-		var n int
-		if _, err := fmt.Sscanf(days, "%d", &n); err == nil && n >= 0 {
-			return now.AddDate(0, 0, -n), nil
-		}
-	}
-	if d, err := time.ParseDuration(s); err == nil && d >= 0 {
-		return now.Add(-d), nil
-	}
-	for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02T15:04", time.DateOnly, "15:04"} {
-		t, err := time.ParseInLocation(layout, s, now.Location())
-		if err == nil && layout == "15:04" {
-			t = time.Date(now.Year(), now.Month(), now.Day(), t.Hour(), t.Minute(), 0, 0, now.Location())
-		}
-		if err == nil {
-			return t, nil
-		}
-	}
-	return time.Time{}, client.Usagef("since %q: want a duration such as 30m, 2h or 7d, or a time such as 2026-01-31 or 2026-01-31T12:00:00Z", s)
+	return strings.Join(append(parts, client.Printable(text)), "  ")
 }
 
 // jsonList prints events as one document.

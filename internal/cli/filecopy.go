@@ -33,7 +33,7 @@ sockets, pipes and devices are skipped.
 
 A file is copied into TO if that is a directory. A directory is copied as TO, or
 into TO if that ends in a slash. Repeat an interrupted command to resume it:
-files with the same size and time are skipped, and only the missing part of a
+files with the same time and content are skipped, and only the missing part of a
 large file is sent. Every chunk is verified by checksum on arrival.`,
 		Example: `  atoll cp ~/pics photos:/2024
   atoll cp 'photos@monday:/2024/*.jpg' .
@@ -52,7 +52,8 @@ large file is sent. Every chunk is verified by checksum on arrival.`,
 	}
 	f := cmd.Flags()
 	f.IntVar(&o.Workers, "concurrency", 8, "number of concurrent requests")
-	f.BoolVar(&o.All, "all", false, "also copy files that exist with the same size and time")
+	f.BoolVar(&o.All, "all", false, "also copy files that exist with the same time and content")
+	f.BoolVar(&o.Quick, "quick", false, "skip files of the same size and time without comparing their content")
 	f.BoolVar(&o.Verify, "verify", false, "read everything back and compare checksums")
 	f.BoolVarP(&o.Owners, "archive", "a", false, "preserve owners and groups")
 	f.BoolVarP(&recursive, "recursive", "r", true, "no effect: directories are always copied recursively")
@@ -82,7 +83,7 @@ func (a *App) copyFiles(cmd *cobra.Command, from []string, to string, o files.Co
 		o.Skip = func(name string) {
 			warning.Lock()
 			defer warning.Unlock()
-			fmt.Fprintf(a.Err, "%s is not a file, directory or link: skipped\n", name)
+			fmt.Fprintf(a.Err, "%s is not a file, directory or link: skipped\n", client.Printable(name))
 		}
 		job := copyJob{a: a, c: c, o: o, many: len(from) > 1}
 		for _, src := range from {

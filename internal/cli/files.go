@@ -227,7 +227,7 @@ func (a *App) restoreFiles(cmd *cobra.Command, specs []fileSpec) error {
 		if err := t.CopyTo(ctx, s.path, files.At(t.Do(), medium), s.path); err != nil {
 			return err
 		}
-		fmt.Fprintf(a.Out, "restored %s:/%s from %s\n", medium, s.path, version)
+		fmt.Fprintf(a.Out, "restored %s:/%s from %s\n", medium, client.Printable(s.path), version)
 		return nil
 	})
 }
@@ -360,7 +360,7 @@ beyond the quota fail with EDQUOT; existing data is kept.`,
 				}
 			}
 			set := q != files.Quota{}
-			if set && none || count < 0 {
+			if set && none || count < 0 || size != "" && !set && !none {
 				return client.Usagef("want --size or --files greater than 0, or --none")
 			}
 			return a.showQuotas(cmd, specs, user, func(ctx context.Context, t *files.Tree, p string) error {
@@ -469,7 +469,7 @@ func (a *App) printChanges(ctx context.Context, t *files.Tree, p, version string
 			if c.Type == files.TypeDir {
 				c.Path += "/"
 			}
-			fmt.Fprintf(a.Out, "%s %s\n", marks[c.What], c.Path)
+			fmt.Fprintf(a.Out, "%s %s\n", marks[c.What], client.Printable(c.Path))
 		}
 	}
 	if a.Output == "json" {

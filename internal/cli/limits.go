@@ -141,8 +141,10 @@ func parseLimit(text string, bytes bool) (*atollv1.Limit, error) {
 	for i, to := range []*int64{&l.Rate, &l.Burst, &l.BurstSeconds}[:len(parts)] {
 		var err error
 		if bytes && i < 2 {
-			*to, err = client.ParseSize(parts[i])
-		} else if *to, err = strconv.ParseInt(strings.TrimSuffix(parts[i], "s"), 10, 64); err != nil {
+			*to, err = atoll.ParseRate(parts[i])
+		} else if d, notDuration := atoll.ParseDuration(parts[i]); i == 2 && notDuration == nil && d%time.Second == 0 {
+			*to = int64(d / time.Second)
+		} else if *to, err = strconv.ParseInt(strings.TrimSuffix(strings.TrimSuffix(parts[i], "/s"), "s"), 10, 64); err != nil {
 			err = client.Usagef("%q is not a number", parts[i])
 		}
 		if err != nil {
@@ -304,44 +306,6 @@ func (a *App) setProperty(cmd *cobra.Command, name, key, value string) error {
 		_, err := c.Names.SetProperties(ctx, connect.NewRequest(&atollv1.SetPropertiesRequest{Path: volumeName(name), Properties: map[string]string{key: value}}))
 		return a.DidYouMean(ctx, c, name, err)
 	})
-}
-
-// ParseExpiry reads when something ends: a date, a time, or how long from now.
-func ParseExpiry(text string, now time.Time) (time.Time, error) {
-	text = strings.TrimSpace(text)
-	if text == "now" {
-		return now, nil
-	}
-	relative := strings.TrimSuffix(strings.TrimPrefix(text, "in "), " from now")
-	if d, err := time.ParseDuration(relative); err == nil && d >= 0 {
-		return now.Add(d), nil
-	}
-	if n, unit, ok := strings.Cut(relative, " "); ok || strings.HasSuffix(relative, "d") || strings.HasSuffix(relative, "w") {
-		if !ok {
-			n, unit = relative[:len(relative)-1], relative[len(relative)-1:]
-		}
-		days := map[string]int{"d": 1, "day": 1, "w": 7, "week": 7, "month": 30, "year": 365}[singular(unit)]
-		if count, err := strconv.Atoi(n); err == nil && count >= 0 && days > 0 {
-			return now.AddDate(0, 0, count*days), nil
-		}
-		hours := map[string]time.Duration{"hour": time.Hour, "minute": time.Minute, "second": time.Second}[singular(unit)]
-		if count, err := strconv.Atoi(n); err == nil && count >= 0 && hours > 0 {
-			return now.Add(time.Duration(count) * hours), nil
-		}
-	}
-	for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02 15:04", "2006-01-02T15:04:05", time.DateOnly} {
-		if t, err := time.ParseInLocation(layout, text, time.Local); err == nil {
-			return t, nil
-		}
-	}
-	return time.Time{}, client.Usagef("%q is not a time; want 2006-01-02, \"2006-01-02 15:04:05\", or a duration from now such as 36h or 7d", text)
-}
-
-func singular(unit string) string {
-	if len(unit) > 1 {
-		return strings.TrimSuffix(unit, "s")
-	}
-	return unit
 }
 
 // sortedKeys lists the keys of a map in order.

@@ -43,7 +43,7 @@ mount(8), /etc/fstab and systemd:
 
   ln -s /usr/bin/atoll /sbin/mount.atoll
   ln -s /usr/bin/atoll /sbin/mount.fuse.atoll`,
-		Example: "  atoll mount photos /mnt/photos\n  atoll mount photos@monday:/2024 /mnt/old",
+		Example: "  mkdir -p /mnt/photos /mnt/old\n  atoll mount photos /mnt/photos\n  atoll mount photos@monday:/2024 /mnt/old",
 		GroupID: "use",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 0 && len(args) != 2 {

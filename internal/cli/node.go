@@ -27,7 +27,7 @@ segments, and serves reads until its data has moved. Client I/O continues;
 "atoll node undrain" cancels the drain. It is refused if the other nodes are too
 few or lack free space.`,
 		Args:    cobra.ExactArgs(1),
-		Example: "  atoll node drain 3 --wait\n  atoll node remove 3",
+		Example: "  atoll node add /mnt/disk4\n  atoll node drain 3 --wait\n  atoll node remove 3",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.drainNode(cmd, args[0], "0", wait)
 		},

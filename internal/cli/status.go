@@ -316,12 +316,12 @@ func (a *App) tokenCommand() *cobra.Command {
 					return a.JSON(r.Msg)
 				}
 				fmt.Fprintln(a.Out, r.Msg.Token)
-				a.Hint("valid until %s; use it with: atoll server --join ADDRESS --token TOKEN", r.Msg.Expires.AsTime().Local().Format(time.DateTime))
+				a.Hint("valid until %s; %s", r.Msg.Expires.AsTime().Local().Format(time.DateTime), joinHint(ctx, c))
 				return nil
 			})
 		},
 	}
-	create.Flags().DurationVar(&ttl, "ttl", time.Hour, "how long the token is valid, at most 24h")
+	client.DurationVar(create.Flags(), &ttl, "ttl", time.Hour, "how long the token is valid, at most 24h")
 	cmd.AddCommand(create, &cobra.Command{
 		Use:     "ls",
 		Aliases: []string{"list"},

@@ -47,7 +47,7 @@ Without a terminal, or with -o jsonl, samples are printed one after another.`,
 }
 
 func watchFlags(cmd *cobra.Command, every *time.Duration, rounds *int) {
-	cmd.Flags().DurationVar(every, "every", 2*time.Second, "time between samples, over which rates are computed")
+	client.DurationVar(cmd.Flags(), every, "every", 2*time.Second, "time between samples, over which rates are computed")
 	cmd.Flags().IntVarP(rounds, "rounds", "n", 0, "exit after this many samples; 0 for no limit")
 }
 
@@ -188,11 +188,11 @@ func (p *picture) text(lines int) string {
 	room := max(lines-len(out)-2, 2) // for rows
 	nodes := min(len(p.Nodes), max(room/3, room-len(p.Volumes), 1))
 	for _, v := range p.Volumes[:min(len(p.Volumes), room-nodes)] {
-		out = append(out, fmt.Sprintf("%-26s %-12s %8.0f %8.0f %9s %9s", clip(v.Name, 26), clip(v.Server, 12), v.Reads, v.Writes, client.FormatSize(v.ReadBytes), client.FormatSize(v.WrittenBytes)))
+		out = append(out, fmt.Sprintf("%s %s %8.0f %8.0f %9s %9s", client.Fit(v.Name, 26), client.Fit(v.Server, 12), v.Reads, v.Writes, client.FormatSize(v.ReadBytes), client.FormatSize(v.WrittenBytes)))
 	}
 	out = append(out, "", fmt.Sprintf("%-5s %-20s %-10s %5s %9s %9s %6s %9s", "NODE", "HOST", "STATE", "USED", "FREE", "SEGMENTS", "OPEN", "WRITE P99"))
 	for _, n := range p.Nodes[:nodes] {
-		out = append(out, fmt.Sprintf("%-5d %-20s %-10s %4.0f%% %9s %9d %6d %9s", n.ID, clip(n.Host, 20), clip(n.Condition, 10), n.Used*100, client.FormatSize(n.Free), n.Segments, n.Open, n.P99.Round(10*time.Microsecond)))
+		out = append(out, fmt.Sprintf("%-5d %s %s %4.0f%% %9s %9d %6d %9s", n.ID, client.Fit(n.Host, 20), client.Fit(n.Condition, 10), n.Used*100, client.FormatSize(n.Free), n.Segments, n.Open, n.P99.Round(10*time.Microsecond)))
 	}
 	return strings.Join(out, "\n") + "\n"
 }

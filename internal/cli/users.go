@@ -1,14 +1,11 @@
 package cli
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -20,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli/client"
+	"github.com/atollstore/atoll/internal/textfile"
 )
 
 func (a *App) userCommand() *cobra.Command {
@@ -65,12 +63,15 @@ the password is checked only when their client sends one.`,
 func (a *App) askPassword(what string) (string, error) {
 	in, ok := a.In.(*os.File)
 	if !ok || !term.IsTerminal(int(in.Fd())) {
-		line, err := bufio.NewReader(a.In).ReadString('\n')
-		if line = strings.TrimRight(line, "\r\n"); line == "" {
-			return "", client.Usagef("%s: nothing on standard input: %v", what, err)
-		}
-		if err != nil && !errors.Is(err, io.EOF) {
+		line, err := textfile.ReadNewPassword(a.In)
+		if err != nil {
 			return "", fmt.Errorf("read password: %w", err)
+		}
+		if line == "" {
+			return "", client.Usagef("%s: nothing on standard input", what)
+		}
+		if textfile.Value(line) != line || line[0] == '#' {
+			a.Hint("the whole first line is the password, with its quotes, spaces or #")
 		}
 		return line, nil
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
@@ -233,24 +232,16 @@ func (a *App) clippedTable(headers []string, rows [][]string) {
 	last := len(headers) - 1
 	room := client.Columns
 	for i, h := range headers[:last] {
-		w := utf8.RuneCountInString(strings.TrimPrefix(h, ">"))
+		w := client.Width(strings.TrimPrefix(h, ">"))
 		for _, r := range rows {
-			w = max(w, utf8.RuneCountInString(r[i]))
+			w = max(w, client.Width(r[i]))
 		}
 		room -= w + 2
 	}
 	for _, r := range rows {
-		r[last] = clip(r[last], max(room, len(headers[last]), 10))
+		r[last] = client.Clip(r[last], max(room, len(headers[last]), 10))
 	}
 	a.Table(headers, rows)
-}
-
-// clip shortens text to n columns.
-func clip(text string, n int) string {
-	if utf8.RuneCountInString(text) <= n {
-		return text
-	}
-	return string([]rune(text)[:n-1]) + "…"
 }
 
 func (a *App) snapRemove() *cobra.Command {

@@ -85,7 +85,7 @@ func (a *App) volumeCreate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "create NAME SIZE",
 		Short:   "Create a thin-provisioned volume",
-		Example: "  atoll volume create disk1 10G\n  atoll volume create fast 512M --replicas 2 --cache writethrough\n  atoll volume create cold 1T --redundancy ec=4+2",
+		Example: "  atoll volume create disk1 10G\n  atoll volume create fast 512M --replicas 2 --cache writethrough\n  atoll volume create cold 1T --redundancy ec=4+2   # needs six nodes",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 2 && sizeText == "" {
 				sizeText, args = args[1], args[:1]
@@ -96,7 +96,7 @@ func (a *App) volumeCreate() *cobra.Command {
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			size, err := client.ParseSize(sizeText)
+			size, err := a.volumeSize(sizeText)
 			if err != nil {
 				return err
 			}
@@ -183,7 +183,7 @@ func (a *App) volumeResize() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "resize NAME SIZE",
 		Short:   "Grow a volume, or shrink it with --shrink",
-		Example: "  atoll volume resize disk1 20G",
+		Example: "  atoll volume resize disk1 20G\n  atoll volume resize disk1 +5G",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 2 && sizeText == "" {
 				sizeText, args = args[1], args[:1]
@@ -194,7 +194,7 @@ func (a *App) volumeResize() *cobra.Command {
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			size, err := client.ParseSize(sizeText)
+			size, err := a.newVolumeSize(cmd.Context(), args[0], sizeText)
 			if err != nil {
 				return err
 			}

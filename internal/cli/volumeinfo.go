@@ -135,7 +135,7 @@ func (a *App) volumeInfo() *cobra.Command {
 
 // line prints one property of a thing.
 func (a *App) line(key, format string, args ...any) {
-	fmt.Fprintf(a.Out, "%-12s %s\n", key, fmt.Sprintf(format, args...))
+	fmt.Fprintf(a.Out, "%-12s %s\n", key, client.Printable(fmt.Sprintf(format, args...)))
 }
 
 func (a *App) printVolume(v *atollv1.Volume) {

@@ -20,7 +20,7 @@ func TestParseSize(t *testing.T) {
 			t.Errorf("%s: %d, %v; want %d", text, got, err, want)
 		}
 	}
-	for _, text := range []string{"", "10", "G", "-1G", "1 G", "1GG", "1X", "1.2.3G", "9999999999T", ".G", "1e3G", "١G"} {
+	for _, text := range []string{"", "10", "G", "-1G", "1GG", "1X", "1.2.3G", "9999999999T", ".G", "1e3G", "١G"} {
 		got, err := ParseSize(text)
 		if err == nil || ExitCode(err) != ExitUsage {
 			t.Errorf("%q: %d, %v", text, got, err)

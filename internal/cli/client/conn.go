@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/pki"
+	"github.com/atollstore/atoll/internal/textfile"
 )
 
 // App is one run of the command line: its streams and the global flags.
@@ -35,6 +36,7 @@ type App struct {
 	noProgress bool
 
 	passwordFile string
+	passwords    passwordCache
 	CAFile       string
 	Timeout      time.Duration
 }
@@ -53,7 +55,7 @@ func (a *App) AddFlags(root *cobra.Command) {
 	f.BoolVarP(&a.exact, "exact", "p", false, "print sizes in exact bytes")
 	f.BoolVarP(&a.Quiet, "quiet", "q", false, "suppress progress and hints")
 	f.BoolVar(&a.noProgress, "no-progress", false, "suppress progress")
-	f.DurationVar(&a.Timeout, "timeout", 60*time.Second, "how long to wait for the server")
+	DurationVar(f, &a.Timeout, "timeout", 60*time.Second, "how long to wait for the server")
 	root.PersistentPreRunE = func(*cobra.Command, []string) error {
 		switch a.format {
 		case "":
@@ -79,25 +81,39 @@ func envOr(name, def string) string {
 }
 
 // Dial connects to the server that the flags name, or to the one running here.
-func (a *App) Dial() (_ *api.Client, err error) {
+func (a *App) Dial() (*api.Client, error) {
+	dial, token, err := a.dialer()
+	if err != nil {
+		return nil, err
+	}
+	cred := api.Credential{Token: token}
+	if cred.User, cred.Password, err = a.login(dial); err != nil {
+		return nil, err
+	}
+	return dial(cred)
+}
+
+// dialer returns how to reach that server, and the token for it.
+func (a *App) dialer() (dial dialFunc, token string, err error) {
 	addr := a.Server
 	if addr == "" {
 		addr = "unix:" + api.DefaultSocket()
 		if _, err := os.Stat(api.DefaultSocket()); err != nil {
-			return nil, api.WithHint(fmt.Errorf("no local server is running (%s does not exist): %w", api.DefaultSocket(), atoll.ErrUnreachable),
+			return nil, "", api.WithHint(fmt.Errorf("no local server is running (%s does not exist): %w", api.DefaultSocket(), atoll.ErrUnreachable),
 				`start one with "atoll server" or "atoll demo", or name one with --server`)
 		}
 		if err := api.CheckPrivate(api.RuntimeDir()); err != nil {
-			return nil, err
+			return nil, "", err
 		}
 	}
-	token := os.Getenv("ATOLL_TOKEN")
+	token = os.Getenv("ATOLL_TOKEN")
 	if a.TokenFile != "" && !strings.HasPrefix(addr, "unix:") {
-		b, err := os.ReadFile(a.TokenFile)
-		if err != nil {
-			return nil, fmt.Errorf("read token: %v: %w", err, atoll.ErrInvalid)
+		if token, err = textfile.ReadToken(a.TokenFile); err != nil {
+			return nil, "", fmt.Errorf("read token: %v: %w", err, atoll.ErrInvalid)
 		}
-		token = strings.TrimSpace(string(b))
+		if token == "" && a.user == "" {
+			return nil, "", Usagef("%s has no token", a.TokenFile)
+		}
 	}
 	var conf *tls.Config
 	if hash, ok := caHash(token); ok && strings.HasPrefix(addr, "https://") {
@@ -105,30 +121,24 @@ func (a *App) Dial() (_ *api.Client, err error) {
 	}
 	if a.CAFile != "" {
 		if conf, err = pki.TrustTLS(a.CAFile); err != nil {
-			return nil, err
+			return nil, "", err
 		}
 	}
-	cred := api.Credential{Token: token}
-	if cred.User, cred.Password, err = a.login(); err != nil {
-		return nil, err
-	}
-	return api.NewClient(addr, cred, conf)
+	return func(cred api.Credential) (*api.Client, error) { return api.NewClient(addr, cred, conf) }, token, nil
 }
 
 // login returns the user to act as and the password, empty for none. On a terminal
 // the password is asked for, once.
-func (a *App) login() (user, password string, err error) {
+func (a *App) login(dial dialFunc) (user, password string, err error) {
 	if a.user == "" {
 		return "", "", nil
 	}
 	password, given := os.LookupEnv("ATOLL_PASSWORD")
 	switch {
 	case a.passwordFile != "":
-		text, err := os.ReadFile(a.passwordFile)
-		if err != nil {
-			return "", "", fmt.Errorf("read password: %v: %w", err, atoll.ErrInvalid)
+		if password, err = a.passwordFromFile(dial); err != nil {
+			return "", "", err
 		}
-		password = strings.TrimRight(string(text), "\r\n")
 	case given:
 	case a.asked != "":
 		password = a.asked

@@ -129,7 +129,7 @@ func (a *App) PrintError(cmd *cobra.Command, err error) {
 	if cmd != nil {
 		name = cmd.CommandPath()
 	}
-	fmt.Fprintf(a.Err, "%s: %s\n", name, strings.TrimSpace(err.Error()))
+	fmt.Fprintf(a.Err, "%s: %s\n", name, errorText(err))
 	if h := api.Hint(err); h != "" {
 		fmt.Fprintf(a.Err, "  → %s\n", h)
 	}

@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -25,15 +24,16 @@ func (a *App) Table(headers []string, rows [][]string) {
 	for i, h := range headers {
 		h, right[i] = strings.CutPrefix(h, ">")
 		headers[i] = h
-		width[i] = utf8.RuneCountInString(h)
+		width[i] = Width(h)
 		for _, r := range rows {
-			width[i] = max(width[i], utf8.RuneCountInString(r[i]))
+			width[i] = max(width[i], Width(Printable(r[i])))
 		}
 	}
 	line := func(cells []string) {
 		var b strings.Builder
 		for i, c := range cells {
-			pad := strings.Repeat(" ", width[i]-utf8.RuneCountInString(c))
+			c = Printable(c)
+			pad := strings.Repeat(" ", width[i]-Width(c))
 			if right[i] {
 				b.WriteString(pad + c)
 			} else {

@@ -3,7 +3,6 @@ package client
 import (
 	"fmt"
 	"strings"
-	"unicode/utf8"
 )
 
 // wrapWidth is the width that status and doctor fit their lines to.
@@ -12,10 +11,10 @@ const wrapWidth = 80
 // Wrapped prints text after a prefix, broken into lines that are indented as far as the
 // prefix is long. Text in double quotes stays on one line, so that a command can be copied.
 func (a *App) Wrapped(prefix, text string) {
-	indent := utf8.RuneCountInString(prefix)
+	indent := Width(prefix)
 	line, empty := prefix, true
 	for _, word := range quotedWords(text) {
-		if !empty && utf8.RuneCountInString(line)+1+utf8.RuneCountInString(word) > wrapWidth {
+		if !empty && Width(line)+1+Width(word) > wrapWidth {
 			fmt.Fprintln(a.Out, line)
 			line, empty = strings.Repeat(" ", indent), true
 		}

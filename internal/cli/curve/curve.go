@@ -113,6 +113,7 @@ func (a *App) curve(args []string) error {
 	c := &curveCall{App: a, client: &cbd.CBDClient{}, opts: opts}
 	if c.client.Init(conf) != 0 {
 		fmt.Fprintln(a.Out, "init fail")
+		a.Hint("%s", c.client.LastError())
 		return client.ExitStatus(1)
 	}
 	defer c.client.UnInit()

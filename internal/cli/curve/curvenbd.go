@@ -216,7 +216,7 @@ func (m *curveMap) checkOwner(path, owner string) error {
 	defer remove()
 	var c cbd.CBDClient
 	if c.Init(conf) != 0 {
-		return fmt.Errorf("%s cannot be used", conf)
+		return fmt.Errorf("configuration %s", c.LastError())
 	}
 	defer c.UnInit()
 	var info cbd.FileInfo

@@ -8,9 +8,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli"
+	"github.com/atollstore/atoll/internal/textfile"
 )
 
 // Besides its own options, rbd takes any setting of Ceph's client as --NAME VALUE. Most
@@ -90,8 +91,8 @@ func (r *rbdCall) applySettings() error {
 	if strings.Trim(text, "0123456789.") == "" {
 		text += "s"
 	}
-	d, err := time.ParseDuration(text)
-	if err != nil || d < 0 {
+	d, err := atoll.ParseDuration(text)
+	if err != nil {
 		return invalidArgument("timeout")
 	}
 	if d > 0 {
@@ -117,18 +118,19 @@ func (r *rbdCall) readConf() error {
 	if err == nil && st.Size() > maxConfBytes {
 		return rbdInvalid("configuration file %s is larger than %s", path, rbdSize(maxConfBytes))
 	}
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return rbdInvalid("read configuration: %v", err)
 	}
 	keys := map[string]*string{"atoll_server": &r.Server, "atoll_token_file": &r.TokenFile, "atoll_ca_file": &r.CAFile}
-	for line := range strings.Lines(string(text)) {
-		if i := strings.IndexAny(line, "#;"); i >= 0 {
-			line = line[:i]
-		}
+	for line := range strings.Lines(text) {
 		key, value, _ := strings.Cut(line, "=")
 		if to := keys[strings.Join(strings.Fields(key), "_")]; to != nil {
-			*to = strings.Trim(strings.TrimSpace(value), `"`)
+			unquoted := textfile.Value(value)
+			if i := strings.IndexAny(unquoted, "#;"); i >= 0 && strings.HasPrefix(strings.TrimSpace(value), unquoted) {
+				unquoted = strings.TrimSpace(unquoted[:i]) // Ceph's comments need no space before them
+			}
+			*to = unquoted
 		}
 	}
 	return nil

@@ -86,11 +86,14 @@ func TestRBDSpecs(t *testing.T) {
 			t.Errorf("%s: %s", path, got)
 		}
 	}
-	for text, want := range map[string]int64{"64": 64 << 20, "1G": 1 << 30, "12587000B": 12587000, "1.5G": 3 << 29, "4096K": 4 << 20, "1E": 1 << 60} {
+	for text, want := range map[string]int64{"64": 64 << 20, "1G": 1 << 30, "12587000B": 12587000, "1.5G": 3 << 29, "4096K": 4 << 20, "1E": 1 << 60, "100000000": 1e8 << 20} {
 		got, err := (&rbdCall{opts: map[string][]string{"size": {text}}}).size("size", 1<<20)
 		if err != nil || got != want {
 			t.Errorf("--size %s: %d %v, want %d", text, got, err, want)
 		}
+	}
+	if got, err := (&rbdCall{opts: map[string][]string{"size": {"5000000000000"}}}).size("size", 1<<20); err == nil {
+		t.Errorf("too many MiB are %d bytes", got)
 	}
 }
 

@@ -8,9 +8,9 @@ import (
 	"io"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // field is one of a record, in the order of output.
@@ -133,9 +133,9 @@ func textTable(w io.Writer, headers []string, rows [][]string) {
 	right := make([]bool, len(headers))
 	for i := range headers {
 		headers[i], right[i] = strings.CutPrefix(headers[i], ">")
-		width[i] = utf8.RuneCountInString(headers[i])
+		width[i] = client.Width(headers[i])
 		for _, r := range rows {
-			width[i] = max(width[i], utf8.RuneCountInString(r[i]))
+			width[i] = max(width[i], client.Width(r[i]))
 		}
 	}
 	line := func(cells []string, head bool) {
@@ -144,7 +144,7 @@ func textTable(w io.Writer, headers []string, rows [][]string) {
 			if i > 0 {
 				b.WriteString("  ")
 			}
-			pad := strings.Repeat(" ", width[i]-utf8.RuneCountInString(c))
+			pad := strings.Repeat(" ", width[i]-client.Width(c))
 			if right[i] && !head {
 				b.WriteString(pad + c)
 			} else {

@@ -1,0 +1,30 @@
+package cli
+
+import (
+	"context"
+	"net"
+	"net/netip"
+
+	"connectrpc.com/connect"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+)
+
+// joinHint says how to use a join token at the answering server, and whether other machines can.
+func joinHint(ctx context.Context, c *api.Client) string {
+	address := "ADDRESS"
+	if status, err := c.Cluster.GetStatus(ctx, connect.NewRequest(&atollv1.GetStatusRequest{})); err == nil { // the token is good without it
+		for _, p := range status.Msg.Processes {
+			if p.Answering && p.Api != "" {
+				address = p.Api
+			}
+		}
+	}
+	hint := "use it with: atoll server --join " + address + " --token TOKEN"
+	host, _, _ := net.SplitHostPort(address)
+	if ip, err := netip.ParseAddr(host); host == "localhost" || err == nil && ip.IsLoopback() {
+		hint += "\nthis server listens on loopback, so other machines cannot join it; for them,\nrestart it with --listen ADDRESS:7400, an address of this machine that they reach"
+	}
+	return hint
+}
