@@ -130,8 +130,9 @@ func consoleFileHistory(b *browser) {
 	b.see("new.txt")
 	b.fill("Version", "monday")
 	b.see("There is no directory")
-	b.click("docs")
+	b.open("#files/" + name + "@last:/docs")
 	b.clickNear("lost.txt", "Restore…")
+	b.call("VersionService/CreateVersion", params{"media": []string{name}}, nil) // "last" moves on; the page does not
 	b.submit("Restore")
 	b.wantFile(name+":/docs/lost.txt", "precious")
 	b.wantFile(name+":/docs/notes.txt", "milk\nbutter\nflour\n") // only that one file

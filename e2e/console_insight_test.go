@@ -201,6 +201,7 @@ func consoleDegraded(b *browser) {
 	}
 	b.open("#medium/photos")
 	b.seeIn(".medium-health", "Node")
+	b.seeIn("#health", "The cluster is")
 	b.look("degraded-medium")
 
 	b.open("#nodes")

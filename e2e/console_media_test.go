@@ -52,6 +52,7 @@ func consoleVolume(b *browser) {
 	b.seeIn(".facts", "128 MiB")
 
 	b.click("Edit redundancy")
+	b.seeIn("dialog", "3 replicas")
 	b.step("see", "dialog", []string{"4+2"}, false) // there are three nodes
 	b.fill("Redundancy", "replicas=3")
 	b.submit("Save")
@@ -217,8 +218,10 @@ func consoleBulk(b *browser) {
 
 	b.click("Move to trash…")
 	b.call("NamespaceService/Rename", params{"from": prefix + "old2", "to": prefix + "away"}, nil)
+	b.call("NamespaceService/Rename", params{"from": prefix + "kept", "to": prefix + "old2"}, nil)
 	b.click("Move to trash")
-	b.seeIn("dialog", "1 of 3 failed", prefix+"old2: ")
+	b.seeIn("dialog", "1 of 3 failed", prefix+"old2 is another medium now")
+	b.call("NamespaceService/Rename", params{"from": prefix + "old2", "to": prefix + "kept"}, nil)
 	b.call("NamespaceService/Rename", params{"from": prefix + "away", "to": prefix + "old2"}, nil)
 	b.submit("Move to trash") // only the one that failed
 	b.see("Moved 3 databases to the trash", "Nothing matches")

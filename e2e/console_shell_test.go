@@ -56,6 +56,10 @@ func consoleKeyboard(b *browser) {
 	}
 	b.press("Enter", "ArrowDown", "ArrowDown", "Enter")
 	b.seeIn("dialog", "Snapshot keyboard-disk")
+	b.eval(`{ // as when a refresh redraws the row
+		const opener = document.querySelector('[aria-label="Actions for keyboard-disk"]')
+		opener.replaceWith(opener.cloneNode(true))
+	}`, nil)
 	b.press("g", "t", "Enter") // no shortcut while typing
 	b.see("Created keyboard-disk@gt.")
 	b.until(`document.activeElement.ariaLabel === 'Actions for keyboard-disk'`)
@@ -209,6 +213,8 @@ func consoleAlgorithms(b *browser) {
 		{"files/paths", fmt.Sprintf(address, "a%2Fb%403%3A%2Fc%2Fd%20e"), "a/b@3|c/d%20e"},
 		{"files/paths", fmt.Sprintf(address, "a/b:/c//../100%"), "a/b|c/100%25"},
 		{"files/paths", fmt.Sprintf(address, "a%3A%2Fb:/c"), "a:/b|c"},
+		{"files/paths", fmt.Sprintf(address, `a:/x\..\y`), "a|x%5C..%5Cy"},
+		{"files/paths", `m.showPath('a%5CxE9%5Cb')`, `a\x5CxE9\b`},
 		{"files/paths", fmt.Sprintf(address, "photos"), "photos|"},
 		{"files/paths", `m.showPath('%C3%A9%E9%0A%E2%80%AE%E4%B8%AD')`, `é\xE9\x0A\xE2\x80\xAE中`},
 		{"medium/connect", `m.databaseSnippets({name: 'a b'}, '[::]:7001').at(-1).slice(1).join('; ')`,

@@ -33,7 +33,8 @@ export function responseError(status, text, sent) {
   try {
     const body = JSON.parse(text)
     const { code, hint } = body.error ?? body.details?.[0]?.debug ?? body
-    return new UserError(body.error?.message ?? body.message, { code, hint, status })
+    const message = (body.error?.message ?? body.message).replace(/: invalid argument$/, '')
+    return new UserError(message, { code, hint, status })
   } catch {
     return new UserError(text.trim().slice(0, 200) || `HTTP status ${status}`, { status })
   }

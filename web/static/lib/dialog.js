@@ -1,5 +1,5 @@
 // Modal dialogs with a form.
-import { h } from './dom.js'
+import { h, refocus } from './dom.js'
 import { explain, isAbort, showError } from './toast.js'
 import { select } from './widgets.js'
 
@@ -57,6 +57,7 @@ export function ask({ title, note, body, fields = [], columns, button = 'Save', 
     const problem = h('p', { class: 'error', role: 'alert' })
     const submit = h('button', { class: danger ? 'main danger' : 'main' }, button)
     const cancel = h('button', { type: 'button', onclick: () => dialog.close() }, run ? 'Cancel' : 'Close')
+    const opener = document.activeElement
     let working = false
 
     const onsubmit = async (/** @type {SubmitEvent} */ event) => {
@@ -81,6 +82,7 @@ export function ask({ title, note, body, fields = [], columns, button = 'Save', 
     }
     const onclose = () => {
       dialog.remove()
+      if (document.activeElement === document.body && opener?.ariaLabel) refocus(opener)
       if (!working) resolve(false)
     }
 

@@ -97,7 +97,16 @@ export function keepFocus(parent, redraw) {
   const focused = document.activeElement
   const inside = focused instanceof HTMLElement && parent.contains(focused)
   redraw()
-  if (!inside) return
+  if (inside) refocus(focused, parent)
+}
+
+/**
+ * Focuses a control or, if a redraw has replaced it, its equal.
+ * @param {Element | null} focused
+ * @param {Element} [parent] where to look for the equal
+ */
+export function refocus(focused, parent = document.body) {
+  if (!focused) return
   const label = (/** @type {Element} */ element) => element.getAttribute('aria-label') ?? element.textContent
   const successor = focused.isConnected
     ? focused

@@ -1,5 +1,5 @@
 // A button that opens a menu of actions.
-import { h } from './dom.js'
+import { h, refocus } from './dom.js'
 import { attempt } from './widgets.js'
 
 /** @typedef {{label: string, run: () => unknown, danger?: boolean}} MenuItem */
@@ -24,7 +24,7 @@ export function menu(subject, items) {
 function open(opener, items) {
   const close = () => {
     list.remove()
-    opener.focus()
+    refocus(opener)
   }
   const entries = items.map(({ label, run, danger }) => h('button', {
     type: 'button', role: 'menuitem', class: danger && 'danger',

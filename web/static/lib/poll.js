@@ -1,8 +1,17 @@
 // Keeps a page current.
+import { UserError } from './api.js'
 import { h } from './dom.js'
 import { explain, isAbort } from './toast.js'
 
 const slowSeconds = 20
+
+/**
+ * @param {unknown} error
+ * @returns {boolean}
+ */
+export function isDenied(error) {
+  return error instanceof UserError && error.status === 403
+}
 
 /**
  * Runs load at start, and then repeatedly until signal is aborted, but not while the tab is hidden,
@@ -17,6 +26,7 @@ export function poller(seconds, signal, load) {
   const banner = h('p', { class: 'banner warn stale', role: 'alert' })
   signal.addEventListener('abort', () => banner.remove())
   let running = Promise.resolve()
+  let denied = false // ends the repetition, because the server logs each refusal as an event
 
   const warn = (/** @type {string} */ reason) => {
     if (signal.aborted) return
@@ -30,6 +40,7 @@ export function poller(seconds, signal, load) {
       await load()
       banner.remove()
     } catch (error) {
+      denied = isDenied(error)
       if (!signal.aborted && !isAbort(error)) warn(explain(error))
     }
     clearTimeout(overdue)
@@ -38,7 +49,7 @@ export function poller(seconds, signal, load) {
   const tick = async () => {
     const started = performance.now()
     if (!document.hidden) await refresh()
-    if (!signal.aborted) setTimeout(tick, Math.max(seconds * 1000, 4 * (performance.now() - started)))
+    if (!signal.aborted && !denied) setTimeout(tick, Math.max(seconds * 1000, 4 * (performance.now() - started)))
   }
   const start = async () => {
     await (running = running.then(load))

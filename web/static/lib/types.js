@@ -42,6 +42,7 @@
 /**
  * @typedef {object} Version
  * @property {string} number
+ * @property {string} mediumId
  * @property {string} time
  * @property {string} [name]
  * @property {string} [memo]

@@ -9,10 +9,12 @@ import { poller } from '../lib/poll.js'
  */
 export function healthBanner(signal) {
   const element = h('div', { id: 'health' })
-  poller(20, signal, async () => {
+  const { refresh, start } = poller(20, signal, async () => {
     const { health, reasons = [] } = await call('ClusterService/GetStatus', {}, signal).catch(() => ({})) // pages report a silent server
     update(element, health && health !== 'healthy' && h('p', { class: `banner ${health === 'critical' ? 'bad' : 'warn'}`, role: 'status' },
       h('b', {}, `The cluster is ${health}`), reasons.length > 0 ? `: ${reasons[0]}. ` : '. ', h('a', { href: '#' }, 'Details')))
-  }).start()
+  })
+  start()
+  addEventListener('hashchange', refresh, { signal })
   return element
 }

@@ -13,8 +13,9 @@ import { encodePath, fileCommand, hasEscapes, join, showPath } from './paths.js'
  * A directory of a file system, or of one of its versions.
  * @typedef {object} Place
  * @property {string} medium
- * @property {string} version "" for the current state
- * @property {string} name NAME or NAME@VERSION
+ * @property {string} version its number, or "" for the current state
+ * @property {string} name NAME or NAME@VERSION, as the user wrote it
+ * @property {string} source NAME or NAME@NUMBER, for requests
  * @property {string} path
  */
 

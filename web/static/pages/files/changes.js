@@ -22,7 +22,7 @@ const tones = { added: 'ok', removed: 'bad', modified: 'warn' }
 export async function showChanges(root, place, since, signal) {
   const actionsCell = (/** @type {Entry} */ change) => [
     change.what === 'modified' && change.type === 'file' &&
-      button('Compare', () => compareFile(`${place.medium}@${since}`, place.name, join(place.path, change.path), signal), 'link'),
+      button('Compare', () => compareFile(`${place.medium}@${since}`, place.source, join(place.path, change.path), signal), 'link'),
     // Restoring a directory for its attributes would also overwrite the files in it.
     change.what !== 'added' && !(change.what === 'attributes' && change.type === 'dir') &&
       button('Restore…', () => restoreEntries(place, since, [change]).then(load), 'link'),
@@ -45,7 +45,7 @@ export async function showChanges(root, place, since, signal) {
   }))
   const notice = h('p', { class: 'banner warn', hidden: true }, `Only ${maxEntries.toLocaleString('en')} changes are shown.`)
   const load = async () => {
-    const { entries, truncated } = await readEntries(`${fileURL(place.name, place.path)}?diff=${encodeURIComponent(since)}`, signal)
+    const { entries, truncated } = await readEntries(`${fileURL(place.source, place.path)}?diff=${encodeURIComponent(since)}`, signal)
     table.setRows(entries)
     notice.hidden = !truncated
   }

@@ -20,13 +20,13 @@ import { upload } from './upload.js'
  * @param {Place} place
  * @param {Entry} entry
  */
-function nameCell({ name, path }, entry) {
+function nameCell({ name, source, path }, entry) {
   const text = showPath(entry.path)
   const file = join(path, entry.path)
   if (entry.type === 'dir') return h('a', { class: 'directory', href: filesLink(name, file) }, text + '/')
   if (entry.type === 'other') return [text, ' ', pill('special file')]
   return [
-    h('a', { href: fileURL(name, file), target: '_blank', rel: 'noopener' }, text),
+    h('a', { href: fileURL(source, file), target: '_blank', rel: 'noopener' }, text),
     entry.target && h('span', { class: 'soft' }, ' → ', entry.target),
   ]
 }
@@ -40,7 +40,7 @@ function entryTable(place, refresh) {
   const restore = (/** @type {Entry[]} */ entries) => restoreEntries(place, place.version, entries)
   const remove = (/** @type {Entry[]} */ entries) => deleteEntries(place, entries).then(refresh)
   const actionsCell = (/** @type {Entry} */ entry) => {
-    const download = `${fileURL(place.name, join(place.path, entry.path))}?download`
+    const download = `${fileURL(place.source, join(place.path, entry.path))}?download`
     return [
       entry.type === 'file' && h('a', { class: 'minor', href: download, download: true }, 'Download'),
       !!place.version && button('Restore…', () => restore([entry]), 'link'),
@@ -84,7 +84,7 @@ export async function showDirectory(root, buttons, place, signal) {
   let missing = false
   const load = async () => {
     try {
-      const { entries, truncated } = await readEntries(`${fileURL(place.name, place.path)}?list`, signal)
+      const { entries, truncated } = await readEntries(`${fileURL(place.source, place.path)}?list`, signal)
       table.setRows(entries)
       notice.textContent = `Only ${maxEntries.toLocaleString('en')} entries of this directory are shown.`
       notice.hidden = !truncated

@@ -46,15 +46,18 @@ export async function filesPage({ root, signal, rawArgument, params, setSection 
   setSection('fs')
   const { name, path } = parseAddress(rawArgument)
   const [medium, version = ''] = name.split('@')
-  const place = { medium, version: version === 'cur' ? '' : version, name, path }
   const since = params.get('since') ?? ''
   const query = (/** @type {string} */ from) => from ? `?since=${encodeURIComponent(from)}` : ''
   const { versions } = await listVersions(medium, signal)
+
+  // Requests use a version's number: "last" can mean another version by the time the user acts.
+  const pin = (/** @type {string} */ label) => label === 'cur' ? '' : findVersion(versions, label)?.number ?? label
+  const place = { medium, name, path, version: pin(version), source: pin(version) ? `${medium}@${pin(version)}` : medium }
 
   const buttons = h('div', { class: 'row' })
   const pickers = versions.length > 0 && h('div', { class: 'row pickers' },
     versionPicker('Version', 'Current state', 'Version', versions, version, to => filesLink(to ? `${medium}@${to}` : medium, path) + query(since)),
     versionPicker('Compare', 'All files', 'Changes since', versions, since, from => filesLink(name, path) + query(from)))
   add(root, pageHead(breadcrumbs(place, query(since)), buttons), pickers)
-  await (since ? showChanges(root, place, since, signal) : showDirectory(root, buttons, place, signal))
+  await (since ? showChanges(root, place, pin(since) || since, signal) : showDirectory(root, buttons, place, signal))
 }

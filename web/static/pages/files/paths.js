@@ -49,17 +49,17 @@ function decode(path) {
 }
 
 /**
- * Writes a path for people. Bytes that are not UTF-8, control characters and marks that reverse the
- * direction of text appear as escapes, so that no name can pass for another.
+ * Writes a path for people. Bytes that are not UTF-8, control characters and invisible marks
+ * appear as escapes, and so does a backslash that could be taken for the start of one.
  * @param {string} path
  * @returns {string}
  */
 export function showPath(path) {
   const escape = (/** @type {string} */ encoded) => encoded.replaceAll('%', '\\x')
   const character = /%[CD][0-9A-F]%[89AB][0-9A-F]|%E[0-9A-F](%[89AB][0-9A-F]){2}|%F[0-7](%[89AB][0-9A-F]){3}|%[0-9A-F]{2}/gi
-  return path.replace(character, encoded => {
+  return path.replace(/%5C(?=x[0-9A-F]{2})/gi, escape).replace(character, encoded => {
     const text = decode(encoded)
-    return text === undefined || /[\p{Cc}\u202a-\u202e\u2066-\u2069]/u.test(text) ? escape(encoded) : text
+    return text === undefined || /[\p{Cc}\p{Cf}]/u.test(text) ? escape(encoded) : text
   })
 }
 
@@ -90,5 +90,5 @@ export function fileCommand(words, ...files) {
 export function parseAddress(rawArgument) {
   const [, name, path = ''] = /^(.*?):\/(.*)$/s.exec(rawArgument) ?? /^(.*?)%3A%2F(.*)$/is.exec(rawArgument) ?? /^(.*?)(?::|%3A)?$/is.exec(rawArgument) ?? []
   const elements = path.split(/\/|%2F/i).filter(element => element && !/^(\.|%2E){1,2}$/i.test(element))
-  return { name: decode(name) ?? name, path: elements.map(element => element.replace(/%(?![0-9A-F]{2})|#/gi, encodeURIComponent)).join('/') }
+  return { name: decode(name) ?? name, path: elements.map(element => element.replace(/%(?![0-9A-F]{2})|[#\\]/gi, encodeURIComponent)).join('/') }
 }

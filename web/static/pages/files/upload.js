@@ -1,17 +1,30 @@
 // Uploads files, with progress. Nothing is replaced that the user has not agreed to replace.
-import { UserError } from '../../lib/api.js'
+import { request, UserError } from '../../lib/api.js'
 import { shortList } from '../../lib/bulk.js'
 import { ask } from '../../lib/dialog.js'
 import { fill, h } from '../../lib/dom.js'
 import { bytes, plural } from '../../lib/format.js'
 import { explain, isAbort, toast } from '../../lib/toast.js'
 import { bar, button } from '../../lib/widgets.js'
-import { fileURL, putFile, readEntries } from './gateway.js'
-import { encodePath, join, split } from './paths.js'
+import { fileURL, putFile } from './gateway.js'
+import { encodePath, join, showPath, split } from './paths.js'
 
 /** @typedef {import('./actions.js').Place} Place */
 /** @typedef {{file: File, path: string}} LocalFile its path is relative to the destination, and not encoded */
 /** @typedef {LocalFile & {existing?: import('./gateway.js').Entry}} Upload */
+
+/**
+ * @param {string} url
+ * @returns {Promise<import('./gateway.js').Entry | undefined>}
+ */
+async function stat(url) {
+  try {
+    return await (await request('GET', `${url}?stat`)).json()
+  } catch (error) {
+    if (error instanceof UserError && error.status === 404) return undefined
+    throw error
+  }
+}
 
 /**
  * Looks up what the files would replace.
@@ -20,35 +33,32 @@ import { encodePath, join, split } from './paths.js'
  * @returns {Promise<Upload[]>}
  */
 async function findExisting(place, files) {
-  /** @type {Map<string, Map<string, import('./gateway.js').Entry>>} */
-  const directories = new Map()
+  /** @type {Map<string, boolean>} nothing in a directory that does not exist needs a look */
+  const exists = new Map()
   const uploads = []
   for (const local of files) {
-    const [directory, name] = split(join(place.path, encodePath(local.path)))
-    if (!directories.has(directory)) {
-      const { entries } = await readEntries(`${fileURL(place.medium, directory)}?list`).catch(error => {
-        if (error instanceof UserError && error.status === 404) return { entries: [] }
-        throw error
-      })
-      directories.set(directory, new Map(entries.map(entry => [entry.path, entry])))
-    }
-    uploads.push({ ...local, existing: directories.get(directory)?.get(name) })
+    const path = join(place.path, encodePath(local.path))
+    const [directory] = split(path)
+    if (!exists.has(directory)) exists.set(directory, !!await stat(fileURL(place.medium, directory)))
+    uploads.push({ ...local, existing: exists.get(directory) ? await stat(fileURL(place.medium, path)) : undefined })
   }
   return uploads
 }
 
 /**
+ * @param {Place} place
  * @param {Upload[]} uploads
  * @returns {Promise<Upload[]>} those that the user wants
  */
-async function confirmReplacing(uploads) {
-  const conflicts = uploads.filter(({ existing }) => existing && existing.type !== 'dir')
+async function confirmReplacing(place, uploads) {
+  const conflicts = uploads.filter(({ existing }) => existing?.type === 'file')
   if (conflicts.length === 0) return uploads
-  const others = uploads.filter(({ existing }) => !existing || existing.type === 'dir')
+  const others = uploads.filter(({ existing }) => existing?.type !== 'file')
   /** @type {Upload[]} */
   let wanted = []
   await ask({
     title: conflicts.length === 1 ? `Replace ${conflicts[0].path}?` : `Replace ${plural(conflicts.length, 'file')}?`,
+    note: `In ${place.medium}:/${showPath(place.path)}`,
     body: shortList(conflicts.map(({ path, file, existing }) => `${path}: ${bytes(existing?.size)} here, ${bytes(file.size)} new`)),
     fields: [others.length > 0 && {
       name: 'existing', label: 'Files that exist', options: [['skip', 'Keep them, and upload only the others'], ['replace', 'Replace them']],
@@ -68,10 +78,10 @@ async function confirmReplacing(uploads) {
  * @param {(bytes: number) => void} progress
  */
 async function send(place, { file, path, existing }, signal, progress) {
-  if (existing?.type === 'dir') throw new UserError('A directory has this name.')
+  if (existing && existing.type !== 'file') throw new UserError('A directory, link or special file has this name.')
   const headers = {
     'Atoll-Time': new Date(file.lastModified).toISOString(),
-    ...existing ? { 'If-Match': existing.etag ?? '*' } : { 'If-None-Match': '*' },
+    ...existing ? { 'If-Match': existing.etag ?? '' } : { 'If-None-Match': '*' },
   }
   try {
     await putFile(`${fileURL(place.medium, join(place.path, encodePath(path)))}?parents`, file, { headers, signal, progress })
@@ -87,7 +97,7 @@ async function send(place, { file, path, existing }, signal, progress) {
  * @param {LocalFile[]} files
  */
 export async function upload(place, files) {
-  const uploads = await confirmReplacing(await findExisting(place, files))
+  const uploads = await confirmReplacing(place, await findExisting(place, files))
   if (uploads.length === 0) return
 
   const transfer = new AbortController()

@@ -6,6 +6,7 @@ import { plural, shell } from '../../lib/format.js'
 import { mediumLink } from '../../lib/links.js'
 import { parseVolumeSize } from '../../lib/quantity.js'
 import { toast } from '../../lib/toast.js'
+import { confirmIdentity } from './identity.js'
 import { kinds } from './kinds.js'
 import { redundancyField } from './redundancy.js'
 
@@ -77,7 +78,10 @@ export async function removeMedia(media) {
     danger: true,
     items: media,
     label: medium => medium.name,
-    each: medium => call('TrashService/MoveToTrash', { name: medium.name }),
+    each: async medium => {
+      await confirmIdentity(medium)
+      await call('TrashService/MoveToTrash', { name: medium.name })
+    },
   })
   if (removed.length === 0) return false
   toast(`Moved ${subject(removed)} to the trash.`, removed.length === 1 ? shell('atoll', 'rm', removed[0].name) : undefined)

@@ -5,12 +5,13 @@ import { bytes, exactBytes, redundancy, shell } from '../../lib/format.js'
 import { mediumLink } from '../../lib/links.js'
 import { parseLimit, parseVolumeSize } from '../../lib/quantity.js'
 import { toast } from '../../lib/toast.js'
+import { confirmIdentity } from '../media/identity.js'
 import { redundancyField } from '../media/redundancy.js'
 
 /** @typedef {(medium: import('../../lib/types.js').Medium) => Promise<boolean>} Dialog */
 
 /** @type {Dialog} */
-export const resize = ({ name, sizeBytes }) => ask({
+export const resize = ({ id, name, sizeBytes }) => ask({
   title: `Resize ${name}`,
   button: 'Resize',
   fields: [
@@ -22,6 +23,7 @@ export const resize = ({ name, sizeBytes }) => ask({
     if (BigInt(parsed.bytes) < BigInt(sizeBytes ?? 0) && !shrink) {
       throw new UserError(`${bytes(parsed.bytes)} is less than the present size. Allow shrinking to confirm.`)
     }
+    await confirmIdentity({ id, name })
     await call('VolumeService/ResizeVolume', { name, sizeBytes: parsed.bytes, shrink: !!shrink })
     toast(`Resized ${name} to ${bytes(parsed.bytes)}${parsed.rounded ? ', rounded up to a multiple of 4 KiB' : ''}.`,
       shell('atoll', 'volume', 'resize', name, exactBytes(parsed.bytes).replace(' ', ''), shrink && '--shrink'))

@@ -3,7 +3,7 @@ import { call } from '../../lib/api.js'
 import { add, fill, h, update } from '../../lib/dom.js'
 import { filesLink, keysLink } from '../../lib/links.js'
 import { menu } from '../../lib/menu.js'
-import { poller } from '../../lib/poll.js'
+import { isDenied, poller } from '../../lib/poll.js'
 import { isAdmin } from '../../lib/session.js'
 import { explain, isAbort } from '../../lib/toast.js'
 import { listVersions } from '../../lib/versions.js'
@@ -72,7 +72,7 @@ export async function mediumPage({ root, signal, argument, setSection }) {
   const health = h('div', { class: 'page' })
   const tree = versionTree(medium, edit)
   const allocation = medium.kind === 'volume' ? allocationMap(signal) : undefined
-  add(root, head(medium, edit), h('div', { class: 'cards' }, detailsCard, connect), tree.element, health, allocation?.element)
+  add(root, head(medium, edit), h('div', { class: 'cards' }, detailsCard, connect), health, tree.element, allocation?.element)
 
   const detailsPoller = poller(5, signal, async () => {
     medium = await call('VolumeService/GetVolume', { name }, signal)
@@ -86,6 +86,7 @@ export async function mediumPage({ root, signal, argument, setSection }) {
       tree.show(history, children)
       allocation?.setVersions(history.versions)
     } catch (error) {
+      if (isDenied(error)) throw error
       if (!isAbort(error)) tree.fail(explain(error))
     }
   })

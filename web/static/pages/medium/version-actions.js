@@ -1,9 +1,10 @@
-// What can be done with one version. Calls name it by its number, which never means another version.
+// What can be done with one version. Calls name it by its number, because its name can change.
 import { call } from '../../lib/api.js'
 import { ask } from '../../lib/dialog.js'
 import { shell } from '../../lib/format.js'
 import { mediumLink } from '../../lib/links.js'
 import { toast } from '../../lib/toast.js'
+import { confirmIdentity } from '../media/identity.js'
 
 /** @typedef {{medium: string, fullName: string, version: import('../../lib/types.js').Version}} Target */
 /** @typedef {(target: Target) => Promise<boolean>} VersionAction reports whether the medium's page is outdated */
@@ -18,6 +19,7 @@ export const restore = target => ask({
   button: 'Restore',
   danger: true,
   run: async () => {
+    await confirmIdentity({ id: target.version.mediumId, name: target.medium })
     const { saved } = await call('VersionService/RestoreVersion', { name: byNumber(target), backup: true })
     toast(`Restored ${target.fullName}.${saved ? ` The state before is version ${saved.number}.` : ''}`, shell('atoll', 'restore', target.fullName))
   },
@@ -72,6 +74,7 @@ export const remove = target => ask({
   button: 'Delete',
   danger: true,
   run: async () => {
+    await confirmIdentity({ id: target.version.mediumId, name: target.medium })
     await call('VersionService/DeleteVersion', { name: byNumber(target) })
     toast(`Deleted ${target.fullName}.`, shell('atoll', 'rm', target.fullName))
   },
