@@ -64,7 +64,7 @@ func consoleFiles(b *browser) {
 	b.wantFile(dir+"a.txt", "second")
 
 	// A request that is held back shows its progress, and can be cancelled.
-	b.send("Fetch.enable", params{"patterns": []params{{"urlPattern": "*slow.txt*"}}}, nil)
+	b.send("Fetch.enable", params{"patterns": []params{{"urlPattern": "*slow.txt?parents"}}}, nil)
 	b.chooseFiles(b.localFile(local, "slow.txt", "never"))
 	b.seeIn(".upload", "Uploading slow.txt", "of 5 B, file 1 of 1")
 	b.look("upload")
