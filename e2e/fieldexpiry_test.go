@@ -17,7 +17,7 @@ func (s *server) refusesFormatLevel() {
 	case <-time.After(patience):
 		s.t.Fatalf("the released server still runs after %v\n%s", patience, s.log.tail(20))
 	}
-	if s.cmd = nil; s.wait == nil || !strings.Contains(s.log.tail(20), "the cluster has format level 3") {
+	if s.cmd = nil; s.wait == nil || !strings.Contains(s.log.tail(20), "the cluster has format level ") {
 		s.t.Fatalf("the released server ends with %v\n%s", s.wait, s.log.tail(20))
 	}
 }

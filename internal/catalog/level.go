@@ -18,10 +18,14 @@ import (
 //	1  the first
 //	2  file systems of format 2, long strings of databases in pieces
 //	3  hash fields that expire: databases of format 5
-const Level = 3
+//	4  packed hashes and sets: databases of format 6
+const Level = 4
 
 // LevelFieldExpiry is the level from which hash fields can expire.
 const LevelFieldExpiry = 3
+
+// LevelPacked is the level from which small hashes and sets are packed.
+const LevelPacked = 4
 
 // LevelFor returns the level that the cluster can have now: the newest that every server
 // that runs knows, if none can be away, else what it has. Nodes that are down, of servers

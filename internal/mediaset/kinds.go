@@ -161,6 +161,7 @@ func (v *Set) openTenant(ctx context.Context, vol *volume.Volume, rec catalog.Me
 		d, err := db.Open(ctx, vol, db.Options{
 			Split: settings.Of(rec).Keyspace == settings.Split, Version: vol.ReadOnly(), Older: older, Memory: v.databases, Log: log,
 			OlderServers: func() bool { return v.cat.State().Cluster.Level < catalog.LevelFieldExpiry },
+			NoPacking:    func() bool { return v.cat.State().Cluster.Level < catalog.LevelPacked },
 		})
 		if err != nil {
 			return nil, err // not d, which would be no nil as a tenant

@@ -95,7 +95,7 @@ func (tx *Tx) Ahead(wants []Want) (read func()) {
 // held reports whether a record is in memory, and the id if it is that of a collection.
 func (tx *Tx) held(key []byte) (id uint64, known bool) {
 	if r := tx.cached(key); r != nil {
-		if r.row != nil {
+		if r.row != nil && r.row.packed == nil {
 			id = r.row.id
 		}
 		return id, true
@@ -107,10 +107,10 @@ func (tx *Tx) held(key []byte) (id uint64, known bool) {
 	return id, known
 }
 
-// collectionIn returns the id of the collection that a row is, 0 if it is none.
+// collectionIn returns the id of the collection that a row is, 0 if it is none or is packed.
 func collectionIn(val []byte) uint64 {
 	var r row
-	if val == nil || r.decode(val, false) != nil {
+	if len(val) == 0 || val[0]&isPacked != 0 || r.decode(val, false) != nil {
 		return 0
 	}
 	return r.id

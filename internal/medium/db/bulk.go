@@ -34,7 +34,7 @@ type Bulk struct {
 	nextID, endID uint64 // are reserved
 	keys          [kinds]int64
 	expiring      expiries
-	long          bool // there is a long string
+	format        byte // that its rows need, or 0
 
 	// The present key.
 	name       []byte
@@ -43,6 +43,7 @@ type Bulk struct {
 	first      int              // its first entry in the lists of elements
 	firstScore int              // and in that of scores
 	split      *splitCollection // set once it has elements in an earlier run
+	packer     packer
 	scratch    []byte
 }
 
@@ -121,6 +122,7 @@ func (b *Bulk) BeginKey(name []byte, kind Kind, expire, position int64) {
 	b.name, b.position, b.split = append(b.name[:0], name...), position, nil
 	b.row = row{kind: kind, expire: expire, seq: b.seq, val: append(b.row.val[:0], byte(Bytes))}
 	b.first, b.firstScore = len(b.elements.lists[elementList]), len(b.elements.lists[scoreList])
+	b.packer.begin(b.db.packs(kind))
 	if kind != String {
 		b.row.id = b.newID()
 	}
@@ -151,7 +153,7 @@ func (b *Bulk) AddPart(p []byte) error {
 		return nil
 	}
 	if !w.long() {
-		w.id, b.long = b.newID(), true
+		w.id, b.format = b.newID(), max(b.format, formatLong)
 	}
 	for len(p) > 0 {
 		n := min(len(p), pieceBytes)
@@ -221,24 +223,28 @@ func (b *Bulk) addPlaced(place int64, n int) ([]byte, error) {
 	return value, err
 }
 
-// addNamed adds the element with a name, and returns its value to be filled.
-func (b *Bulk) addNamed(name []byte, n int, position int64) ([]byte, error) {
+// addNamedRecord adds the record of an element with a name, and returns its value to be filled.
+func (b *Bulk) addNamedRecord(name []byte, n int, position int64) ([]byte, error) {
 	key, value, err := b.add(b.elements, elementList, collectionPrefix+len(name), n, position)
 	if err == nil {
-		b.row.count++
 		copy(key[len(collection(key[:0], prefixElement, b.row.id)):], name)
 	}
 	return value, err
 }
 
 // named reports whether the present key has elements that come in any order.
-func (b *Bulk) named() bool { return b.row.kind == Hash || b.row.kind == Set || b.row.kind == ZSet }
+func (b *Bulk) named() bool {
+	return !b.packer.on && (b.row.kind == Hash || b.row.kind == Set || b.row.kind == ZSet)
+}
 
 // EndKey ends a key. A collection without elements is left out.
 func (b *Bulk) EndKey() (err error) {
-	if b.split != nil {
+	switch {
+	case b.packer.on:
+		err = b.endPacked()
+	case b.split != nil:
 		err = b.passElements()
-	} else {
+	default:
 		err = b.sortElements()
 	}
 	w := b.row
@@ -439,9 +445,7 @@ func (b *Bulk) Finish() error {
 		for kind, n := range b.keys {
 			tx.counters.keys[kind] += n
 		}
-		if b.long {
-			tx.atLeast(formatLong)
-		}
+		tx.atLeast(b.format)
 		tx.shape()
 		tx.put(tx.blind([]byte{prefixCounters}), nil) // so that there is a change; apply writes the value
 		tx.apply(false)
@@ -456,6 +460,7 @@ func (b *Bulk) Finish() error {
 
 // forgetAll drops all that is known about the index, which has got records past the turns.
 func (tx *Tx) forgetAll() {
+	tx.closeIdle()
 	clear(tx.recs)
 	clear(tx.gaps)
 	tx.size = 0

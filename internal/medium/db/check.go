@@ -116,6 +116,9 @@ func (c *checker) collection(ctx context.Context, name []byte, w *row) error {
 		}
 		return closer.Close()
 	})
+	if w.packed != nil { // whose own were counted when it was decoded
+		n += w.count
+	}
 	if err == nil && n != w.count {
 		err = fmt.Errorf("%v %q has %d elements, its row says %d: %w", w.kind, name, n, w.count, atoll.ErrCorrupt)
 	}

@@ -32,7 +32,7 @@ type DB struct {
 	older   bool // see Options
 	clock   func() int64
 
-	olderServers func() bool // see Options
+	olderServers, noPacking func() bool // see Options
 
 	turn sync.Mutex // held by whoever uses the fields below
 	tx   Tx         // of the turns, with its cache of records
@@ -123,6 +123,7 @@ func (tx *Tx) Leave() Mark {
 	if len(tx.dirty) == 0 {
 		tx.admitted = 0
 	}
+	tx.closeIdle()
 	tx.forget()
 	tx.db.turn.Unlock()
 	return mark

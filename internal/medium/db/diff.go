@@ -73,7 +73,7 @@ func kindOf(row []byte) Kind {
 	if len(row) == 0 {
 		return None
 	}
-	return Kind(row[0] &^ (expires | fieldsExpire))
+	return Kind(row[0] &^ (expires | fieldsExpire | isPacked))
 }
 
 // beginRead makes what turns have changed durable, and the caller one of db.readers.

@@ -5,7 +5,7 @@
 //
 // A row is what is stored under a key: a string, or the head of a collection (a
 // list, hash, set, sorted set or stream), whose elements have records of their own under
-// the collection's id. A kind is the type of a row. In a *unified* database a key
+// the collection's id, unless they are packed into the row of a small hash or set. A kind is the type of a row. In a *unified* database a key
 // has one row, as in Redis; in a *split* one it has a row of each kind. A turn is
 // the exclusive use of a database for a moment: all commands run in turns.
 //

@@ -16,7 +16,7 @@ import (
 // timedHash returns a database at the time 1000 with the hash h, whose field a expires at 2^40 and b never.
 func timedHash(t *testing.T) *DB {
 	var older atomic.Bool
-	d, err := OpenMemory(Options{Clock: func() int64 { return 1000 }, OlderServers: older.Load})
+	d, err := OpenMemory(Options{Clock: func() int64 { return 1000 }, OlderServers: older.Load, NoPacking: func() bool { return true }})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -86,6 +86,7 @@ func (tx *Tx) setFieldTime(w *row, field []byte, at int64) {
 	if at == 0 && t.count == 0 {
 		return
 	}
+	tx.unpack(w)
 	e := tx.element(&row{id: w.timesID()}, field)
 	old := tx.timeIn(e.val)
 	if old == at {
@@ -119,8 +120,7 @@ func (tx *Tx) setFieldTime(w *row, field []byte, at int64) {
 // removeField removes a field that is stored, with its expiry.
 func (tx *Tx) removeField(w *row, field []byte) {
 	tx.setFieldTime(w, field, 0)
-	tx.del(tx.element(w, field))
-	w.count--
+	tx.removeElement(w, field)
 }
 
 // MayExpireFields returns ErrOlderServers while fields cannot be given an expiry.

@@ -25,8 +25,9 @@ import (
 //	E group:8 0 ms:8 seq:8       a pending entry: time and number of deliveries, consumer
 //	E group:8 1 name             a consumer: when it was seen, how many entries are pending
 //	F                            "ATOLDB" version:1 keyspace:1 (0 unified, 1 split); the version is
-//	                             5 when a field ever had an expiry, else 4 after a long string, else
-//	                             3 after a library of functions, else 2 after a stream, else 1
+//	                             6 when a row ever was packed, else 5 after a field's expiry, else 4
+//	                             after a long string, else 3 after a library of functions, else 2
+//	                             after a stream, else 1
 //	G id:8                       kind:1 count: a dropped collection whose elements are still there
 //	K space:1 name               the row; space is 0, in a split database the kind
 //	L name                       the text of a library of functions
@@ -45,6 +46,9 @@ import (
 //	rest = id count [place]      of a collection; the place of a list's first element
 //	rest = id count timed due    of a hash with so many expiring fields, none before the time due;
 //	                             the kind has 0x40 added
+//	rest = id count element…     of a packed hash or set, which has no records E; the kind has 0x20
+//	                             added; an element is its name and its value (of a set: nothing),
+//	                             each behind its length, in the order of names
 //	rest = id count state        of a stream: ms and seq of its last id, and of the highest deleted,
 //	                             entries ever added, groups
 //	value = type:1 text          types: 0 bytes, 1 text, 2 int, 3 float, 4 bool, 5 time, 6 object
@@ -75,6 +79,9 @@ const (
 	formatFieldTimes = 5       // and with hash fields that expire
 	fieldsExpire     = 0x40    // in the kind of a row
 	timesOfHash      = 1 << 63 // in the id of a collection
+
+	formatPacked = 6    // and with packed hashes and sets
+	isPacked     = 0x20 // in the kind of a row
 )
 
 // Kind is the type of what a key holds.
@@ -108,6 +115,7 @@ type row struct {
 	head   int64  // the place of a list's first element
 	stream *StreamState
 	times  fieldTimes // of a hash
+	packed packed     // of a small hash or set
 
 	dueIndexed int64 // as indexed, for times.due and the record Y
 
@@ -115,11 +123,17 @@ type row struct {
 	whole   bool  // a transaction looked at more than single elements
 }
 
+// bytes returns the size of the row's contents.
+func (r *row) bytes() int { return len(r.val) + len(r.packed) }
+
 // append encodes the row.
 func (r *row) append(b []byte) []byte {
 	kind := byte(r.kind)
 	if r.times.count > 0 {
 		kind |= fieldsExpire
+	}
+	if r.packed != nil {
+		kind |= isPacked
 	}
 	if r.expire != 0 {
 		b = append(b, kind|expires)
@@ -147,7 +161,7 @@ func (r *row) append(b []byte) []byte {
 		}
 		b = binary.AppendVarint(binary.AppendVarint(b, s.Added), s.groups)
 	}
-	return b
+	return append(b, r.packed...)
 }
 
 // decodeRow decodes a row; it keeps nothing of b.
@@ -165,9 +179,9 @@ func (r *row) decode(b []byte, whole bool) error {
 		return fmt.Errorf("empty row: %w", atoll.ErrCorrupt)
 	}
 	r.kind = kindOf(b)
-	timed, timedFields := b[0]&expires != 0, b[0]&fieldsExpire != 0
+	timed, timedFields, inRow := b[0]&expires != 0, b[0]&fieldsExpire != 0, b[0]&isPacked != 0
 	b = b[1:]
-	if r.kind == None || r.kind >= kinds || timedFields && r.kind != Hash {
+	if r.kind == None || r.kind >= kinds || timedFields && r.kind != Hash || inRow && (timedFields || r.kind != Hash && r.kind != Set) {
 		return fmt.Errorf("row of kind %d: %w", r.kind, atoll.ErrCorrupt)
 	}
 	if timed {
@@ -204,6 +218,12 @@ func (r *row) decode(b []byte, whole bool) error {
 		}
 		if r.kind == Stream {
 			r.stream = &StreamState{Last: StreamID{c.uvarint(), c.uvarint()}, Gone: StreamID{c.uvarint(), c.uvarint()}, Added: c.varint(), groups: c.varint()}
+		}
+		if inRow {
+			if err := packed(c.b).check(r.count); err != nil {
+				return err
+			}
+			r.packed, c.b = append(make(packed, 0, len(c.b)), c.b...), nil
 		}
 		if c.bad || len(c.b) != 0 || r.count < 0 || r.count == 0 && r.kind != Stream {
 			return fmt.Errorf("%v of %d elements: %w", r.kind, r.count, atoll.ErrCorrupt)

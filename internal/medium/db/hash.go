@@ -1,5 +1,7 @@
 package db
 
+import "bytes"
+
 // HSet sets a field of a hash to a value, which the database keeps, and reports
 // whether the field is new.
 func (tx *Tx) HSet(key, field []byte, v Value) (bool, error) {
@@ -19,12 +21,7 @@ func (tx *Tx) hset(key, field []byte, v Value, event string, keep bool) (bool, e
 	} else if !keep && r.row.times.count > 0 {
 		tx.setFieldTime(r.row, field, 0)
 	}
-	e := tx.element(r.row, field)
-	fresh := e.val == nil
-	if fresh {
-		r.row.count++
-	}
-	tx.put(e, v)
+	fresh := tx.putElement(r.row, field, v)
 	tx.changed(r, 'h', event)
 	return fresh, nil
 }
@@ -35,7 +32,7 @@ func (tx *Tx) HGet(key, field []byte) (Value, error) {
 	if err != nil || r.row.kind == None || tx.overdue(r.row, field) {
 		return nil, err
 	}
-	return tx.element(r.row, field).val, nil
+	return tx.elementValue(r.row, field), nil
 }
 
 // HLook is HGet for those who use the value at once: it is valid until the next call.
@@ -56,13 +53,10 @@ func (tx *Tx) remove(kind Kind, key, name []byte, class byte, event string) (boo
 	if err != nil || r.row.kind == None {
 		return false, err
 	}
-	e := tx.element(r.row, name)
-	if e.val == nil || tx.overdue(r.row, name) {
+	if tx.elementValue(r.row, name) == nil || tx.overdue(r.row, name) {
 		return false, nil
 	}
-	tx.setFieldTime(r.row, name, 0)
-	tx.del(e)
-	r.row.count--
+	tx.removeField(r.row, name)
 	tx.changed(r, class, event)
 	return true, nil
 }
@@ -120,6 +114,15 @@ func (tx *Tx) Each(kind Kind, key []byte, low, high Bound, back bool, fn func(na
 	}
 	if tx.mayBeOverdue(r.row) {
 		tx.eachField(r.row, low, high, back, func(name []byte, v Value, _ int64) bool { return fn(name, v) })
+		return nil
+	}
+	if r.row.packed != nil && !back {
+		for rest := packed(bytes.Clone(r.row.packed.between(low, high))); len(rest) > 0; {
+			var name, val []byte
+			if name, val, rest = rest.cut(); !fn(name, val) {
+				break
+			}
+		}
 		return nil
 	}
 	it := tx.elements(r.row, low, high, back)

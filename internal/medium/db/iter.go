@@ -21,6 +21,8 @@ type iter struct {
 	on   bool // p is at a record
 	key  []byte
 	val  []byte
+
+	batches uint64 // of tx, when p was opened
 }
 
 // pair is a changed record; val is nil if it is removed.
@@ -47,12 +49,12 @@ func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 		return it
 	}
 	from, to := tx.gaps.narrow(lo, hi)
-	p, err := tx.base.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+	p, err := tx.newIter(from, to)
 	if err != nil {
 		tx.db.fail(fmt.Errorf("walk: %w", err))
 		return it
 	}
-	it.p = p
+	it.p, it.batches = p, tx.batches
 	if back {
 		it.on = p.Last()
 	} else {
@@ -62,13 +64,56 @@ func (tx *Tx) walk(lo, hi []byte, back bool) *iter {
 	return it
 }
 
+// newIter returns an iterator over [lo, hi). That of the last walk saves half of a short one's time.
+func (tx *Tx) newIter(lo, hi []byte) (*pebble.Iterator, error) {
+	p := tx.idle
+	if p == nil {
+		return tx.base.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
+	}
+	tx.idle = nil
+	p.SetBounds(lo, hi)
+	p.ResetStats()
+	return p, nil
+}
+
+// closeIdle is called before the index changes, and when the turn ends.
+func (tx *Tx) closeIdle() {
+	tx.batches++
+	if p := tx.idle; p != nil {
+		tx.idle = nil
+		tx.closeIter(p)
+	}
+}
+
+func (tx *Tx) closeIter(p *pebble.Iterator) {
+	if err := p.Close(); err != nil {
+		tx.db.fail(fmt.Errorf("walk: %w", err))
+	}
+}
+
+func byKey(a, b *rec) int { return strings.Compare(a.key, b.key) }
+
+// dirtyIn returns the changed records in [lo, hi) by key.
+func (tx *Tx) dirtyIn(lo, hi []byte) (found []*rec) {
+	if len(tx.dirty) > 2*maxUndoRecords {
+		all := tx.inOrder()
+		at := func(key []byte) int {
+			return sort.Search(len(all), func(i int) bool { return all[i].key >= string(key) })
+		}
+		return all[at(lo):at(hi)]
+	}
+	for _, r := range tx.dirty {
+		if r.key >= string(lo) && r.key < string(hi) {
+			found = append(found, r)
+		}
+	}
+	slices.SortFunc(found, byKey)
+	return found
+}
+
 // pairs returns what has changed in [lo, hi) and is not in the index.
 func (tx *Tx) pairs(lo, hi []byte, back bool) []pair {
-	all := tx.inOrder()
-	at := func(key []byte) int {
-		return sort.Search(len(all), func(i int) bool { return all[i].key >= string(key) })
-	}
-	all = all[at(lo):at(hi)]
+	all := tx.dirtyIn(lo, hi)
 	list := make([]pair, 0, len(all))
 	for _, r := range all {
 		p := pair{key: r.key, val: r.val}
@@ -86,7 +131,6 @@ func (tx *Tx) pairs(lo, hi []byte, back bool) []pair {
 // inOrder returns the changed records by key. It keeps them, and only sorts what
 // was added since.
 func (tx *Tx) inOrder() []*rec {
-	byKey := func(a, b *rec) int { return strings.Compare(a.key, b.key) }
 	more := slices.Clone(tx.dirty[len(tx.order):])
 	if len(more) == 0 {
 		return tx.order
@@ -144,11 +188,13 @@ func (it *iter) next() bool {
 }
 
 func (it *iter) close() {
-	if it.p == nil {
-		return
-	}
-	if err := it.p.Close(); err != nil {
-		it.tx.db.fail(fmt.Errorf("walk: %w", err))
+	p, tx := it.p, it.tx
+	switch it.p = nil; {
+	case p == nil:
+	case tx == &tx.db.tx && tx.idle == nil && it.batches == tx.batches && p.Error() == nil:
+		tx.idle = p
+	default:
+		tx.closeIter(p)
 	}
 }
 
@@ -162,7 +208,20 @@ type Bound struct {
 // elements walks over the elements of a collection from one bound to the other.
 func (tx *Tx) elements(w *row, from, to Bound, back bool) *iter {
 	w.whole = true
-	return tx.walkNames(collection(nil, prefixElement, w.id), from, to, back)
+	prefix := collection(nil, prefixElement, w.id)
+	if w.packed == nil {
+		return tx.walkNames(prefix, from, to, back)
+	}
+	it := &iter{tx: tx, back: back}
+	for rest := w.packed.between(from, to); len(rest) > 0; {
+		var name, val []byte
+		name, val, rest = rest.cut()
+		it.over = append(it.over, pair{string(prefix) + string(name), val})
+	}
+	if back {
+		slices.Reverse(it.over)
+	}
+	return it
 }
 
 // walkNames walks over keys with a prefix. The range goes from the lower bound to

@@ -175,7 +175,7 @@ func (tx *Tx) Rename(kind Kind, from, to []byte) error {
 		d := tx.find(tx.space(w.kind), to)
 		tx.drop(d)
 		*d.row = row{kind: w.kind, expire: w.expire, val: w.val, id: w.id, count: w.count, head: w.head, stream: w.stream, times: w.times,
-			indexed: d.row.indexed, dueIndexed: d.row.dueIndexed, whole: true}
+			packed: w.packed, indexed: d.row.indexed, dueIndexed: d.row.dueIndexed, whole: true}
 		tx.counters.keys[w.kind]++
 		*r.row = row{indexed: r.row.indexed, dueIndexed: r.row.dueIndexed, whole: true} // not dropped: the elements live on
 		tx.counters.keys[w.kind]--
@@ -312,6 +312,7 @@ func (tx *Tx) hidden(key []byte) bool { return tx.cleared && slices.Contains(cle
 // clearAll removes everything by ranges, which go into the batch of the unit.
 func (tx *Tx) clearAll() {
 	tx.shape()
+	tx.beforeClear()
 	tx.cleared, tx.counters.keys = true, [kinds]int64{}
 	tx.dirty, tx.order = slices.DeleteFunc(tx.dirty, func(r *rec) bool { return tx.hidden([]byte(r.key[:1])) }), nil
 	clear(tx.recs)

@@ -1,6 +1,9 @@
 package db
 
-import "bytes"
+import (
+	"bytes"
+	"encoding/binary"
+)
 
 // Places of a list's elements are consecutive, so both ends and every index are
 // one look-up away; inserting or removing in the middle moves the shorter side.
@@ -132,6 +135,17 @@ func (tx *Tx) each(w *row, start, stop int64, back bool, fn func(i int64, v Valu
 		}
 		return
 	}
+	// A search mostly ends near where it begins, and the ends of a queue are in memory.
+	for n := 0; n < rangeNear && tx.inMemory(w, w.head+i); n, i = n+1, i+step {
+		if !fn(i, tx.at(w, w.head+i).val) {
+			return
+		}
+	}
+	if back {
+		stop = i
+	} else {
+		start = i
+	}
 	it := tx.walk(tx.placeKey(w, w.head+start), tx.placeKey(w, w.head+stop+1), back)
 	defer it.close()
 	for ; it.next(); i += step {
@@ -139,6 +153,16 @@ func (tx *Tx) each(w *row, start, stop int64, back bool, fn func(i int64, v Valu
 			return
 		}
 	}
+}
+
+// inMemory reports whether a list's element is found without the index.
+func (tx *Tx) inMemory(w *row, place int64) bool {
+	if tx.shelf == nil {
+		return false
+	}
+	tx.key = binary.BigEndian.AppendUint64(collection(tx.key[:0], prefixElement, w.id), uint64(place)^1<<63)
+	_, known := tx.held(tx.key)
+	return known
 }
 
 // Trim keeps the elements from start to stop only.

@@ -30,6 +30,8 @@ type Options struct {
 	// OlderServers reports whether servers that cannot read the expiry of hash fields may still open
 	// it; none is stored meanwhile. It is called in turns. Nil is never.
 	OlderServers func() bool
+	// NoPacking is the same for small hashes and sets that lie in their rows.
+	NoPacking func() bool
 	// Memory is shared by the databases of a process; nil gives this one its own.
 	Memory *Memory
 	// Clock returns ms since 1970; nil is the machine's.
@@ -57,8 +59,8 @@ func OpenFS(fs vfs.FS, o Options) (*DB, error) {
 
 // open opens the database in an index, which lies in vol unless that is nil.
 func open(ctx context.Context, vol *volume.Volume, o Options, openIndex func(pebblefs.IndexOptions) (*pebblefs.Index, error)) (*DB, error) {
-	db := &DB{log: o.Log, vol: vol, memory: o.Memory, version: o.Version, older: o.Older, olderServers: o.OlderServers, clock: o.Clock,
-		txns: make(map[*Txn]struct{}), changed: make(map[string]uint64), ranks: make(map[string]*ranks),
+	db := &DB{log: o.Log, vol: vol, memory: o.Memory, version: o.Version, older: o.Older, olderServers: o.OlderServers, noPacking: o.NoPacking,
+		clock: o.Clock, txns: make(map[*Txn]struct{}), changed: make(map[string]uint64), ranks: make(map[string]*ranks),
 		drafts: make(map[uint64]*Draft), quit: make(chan struct{}), kick: make(chan struct{}, 1), sweepAt: never}
 	if db.log == nil {
 		db.log = slog.New(slog.DiscardHandler)
@@ -146,8 +148,8 @@ func (db *DB) load(o Options) error {
 		return fmt.Errorf("not a database: %w", atoll.ErrCorrupt)
 	}
 	version := format[len(formatMagic)]
-	if version < formatVersion || version > formatFieldTimes {
-		return fmt.Errorf("database of format %d, this program knows %d to %d: %w", version, formatVersion, formatFieldTimes, atoll.ErrVersion)
+	if version < formatVersion || version > formatPacked {
+		return fmt.Errorf("database of format %d, this program knows %d to %d: %w", version, formatVersion, formatPacked, atoll.ErrVersion)
 	}
 	db.split = format[len(formatMagic)+1] == 1
 	if c := db.tx.fetch([]byte{prefixCounters}); c != nil {

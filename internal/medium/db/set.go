@@ -12,12 +12,10 @@ func (tx *Tx) SAdd(key, member []byte) (bool, error) {
 		return false, err
 	}
 	tx.begin(r, Set)
-	e := tx.element(r.row, member)
-	if e.val != nil {
+	if tx.elementValue(r.row, member) != nil {
 		return false, nil
 	}
-	r.row.count++
-	tx.put(e, nil)
+	tx.putElement(r.row, member, nil)
 	tx.changed(r, 's', "sadd")
 	return true, nil
 }

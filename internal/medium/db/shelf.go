@@ -110,6 +110,10 @@ func (s *shelf) put(key, val []byte) {
 		copy(r[4+len(key):], val)
 		return
 	}
+	if r != nil && val == nil {
+		binary.NativeEndian.PutUint16(r[2:], noRecord)
+		return
+	}
 	if val != nil && filtered(key) {
 		s.known.add(h, s.memory.knownLimit())
 	}

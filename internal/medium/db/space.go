@@ -49,13 +49,13 @@ func (tx *Tx) Admit(n int64) bool {
 	return true
 }
 
-// Fits reports whether there is space for what has been changed so far. It is for the end
+// Fits reports whether there is space for what the unit has changed so far. It is for the end
 // of Whole, where the size of the changes is not known beforehand.
 func (tx *Tx) Fits() bool {
 	var n int64
-	for _, r := range tx.dirty {
+	for r := range tx.unitRecords {
 		if r.row != nil && r.row.kind != None {
-			n += int64(len(r.key) + len(r.row.val))
+			n += int64(len(r.key) + r.row.bytes())
 		} else if r.val != nil {
 			n += int64(len(r.key) + len(r.val))
 		}

@@ -148,6 +148,7 @@ func (tx *Tx) sweepLitter() {
 	}
 	it.close()
 	if check == nil && !b.Empty() {
+		tx.closeIdle()
 		check = tx.db.index.Stage(b)
 		tx.db.index.Deleted(freed)
 	}

@@ -38,9 +38,12 @@ type Tx struct {
 	told      Event   // the last one of this command
 	tentative bool    // the unit may be taken back
 	withheld  []Event // its events
+	undo      undo
 
 	firstRow firstRow
-	gaps     gaps // nil but in turns of the database itself
+	gaps     gaps             // nil but in turns of the database itself
+	idle     *pebble.Iterator // of the last walk in this turn, if the index has not changed since
+	batches  uint64           // counts such changes
 
 	applied  uint64 // number of the last batch given to Pebble to be synced
 	unsynced bool   // something was applied since without asking for that
@@ -48,6 +51,8 @@ type Tx struct {
 	cleared  bool   // Pebble has yet to hear of clearAll
 	admitted int64  // bytes that Admit has let in and Pebble does not have yet
 	deleted  int64  // bytes that the batch being built deletes
+
+	appliedSize int // size when the last batch was made
 
 	frozen        bool   // it is a snapshot's, and changes nothing
 	removedFields int    // overdue ones, in this unit
@@ -71,6 +76,10 @@ type rec struct {
 	val   []byte // of anything but a row; nil if there is no record
 	row   *row   // of a row; kind None if there is none
 	dirty bool
+	// unpacked says that it was moved out of a packed row, and nobody has asked for it since.
+	unpacked bool
+	// saved is the last undo.unit that has saved it, or changed it first.
+	saved uint32
 	// stored is the length of what Pebble has under the key; 0 if nothing, or unknown.
 	stored uint32
 }
@@ -104,15 +113,24 @@ func (tx *Tx) newRow() *row {
 	return w
 }
 
-// cached returns the rec of a storage key if it is in memory.
-func (tx *Tx) cached(key []byte) *rec { return tx.recs[string(key)] }
+// cached returns the rec of a storage key if it is in memory. The caller may change it.
+func (tx *Tx) cached(key []byte) *rec {
+	r := tx.recs[string(key)]
+	if r == nil {
+		return nil
+	}
+	if r.unpacked = false; tx.tentative && r.dirty && r.saved != tx.undo.unit {
+		tx.undo.save(r)
+	}
+	return r
+}
 
 // forget makes room for other records. No command runs, so nobody has a rec, and none
 // is changed.
 func (tx *Tx) forget() {
 	if (tx.size > tx.db.memory.share() || len(tx.recs) > recsMost) && len(tx.dirty) == 0 {
 		clear(tx.recs)
-		tx.size = 0
+		tx.size, tx.appliedSize = 0, 0
 		tx.spare, tx.blank = nil, nil // their arrays hold the values of forgotten recs
 		if cap(tx.scratch) > shelfRecord || cap(tx.read) > shelfRecord {
 			tx.scratch, tx.read = nil, nil
@@ -197,13 +215,18 @@ func (tx *Tx) lacked() {
 	}
 }
 
-// touch says that a rec was changed.
-func (tx *Tx) touch(r *rec) {
+// markDirty has a rec written with the next batch.
+func (tx *Tx) markDirty(r *rec) {
 	tx.wrote, tx.asked = true, true
 	if !r.dirty {
-		r.dirty = true
+		r.dirty, r.saved = true, tx.undo.unit
 		tx.dirty = append(tx.dirty, r)
 	}
+}
+
+// touch says that a rec was changed.
+func (tx *Tx) touch(r *rec) {
+	tx.markDirty(r)
 	if len(tx.absent.of) > 0 && r.row != nil {
 		delete(tx.absent.of, maphash.String(tx.shelf.seed, r.key[2:]))
 	}
@@ -322,6 +345,9 @@ func (tx *Tx) begin(r *rec, kind Kind) {
 	if kind != String {
 		w.id = tx.newID(r)
 	}
+	if tx.txn == nil && tx.db.packs(kind) {
+		w.packed = packed{}
+	}
 	tx.counters.keys[kind]++
 	tx.shape()
 	tx.event('n', "new", r)
@@ -350,7 +376,7 @@ func (tx *Tx) drop(r *rec) {
 			g.litter()
 		}
 	}
-	if w.kind != String && w.count+w.groups() > 0 {
+	if w.kind != String && w.packed == nil && w.count+w.groups() > 0 {
 		tx.litter(w.id, w.kind, w.count+w.groups())
 		if len(tx.db.ranks) > 0 && tx.txn == nil {
 			delete(tx.db.ranks, string(collection(nil, prefixElement, w.id)))
@@ -411,7 +437,15 @@ func (tx *Tx) changed(r *rec, class byte, event string) {
 	}
 }
 
-// element returns the rec of an element, read if needed.
+// elementValue returns the value of an element, nil if there is none.
+func (tx *Tx) elementValue(w *row, name []byte) []byte {
+	if w.packed != nil {
+		return tx.packedElement(w, name)
+	}
+	return tx.element(w, name).val
+}
+
+// element returns the rec of an element of a row that is not packed, read if needed.
 func (tx *Tx) element(w *row, name []byte) *rec {
 	tx.key = append(collection(tx.key[:0], prefixElement, w.id), name...)
 	return tx.load(tx.key)
@@ -419,6 +453,9 @@ func (tx *Tx) element(w *row, name []byte) *rec {
 
 // peekElement is peek for an element.
 func (tx *Tx) peekElement(w *row, name []byte) []byte {
+	if w.packed != nil {
+		return tx.packedElement(w, name)
+	}
 	tx.key = append(collection(tx.key[:0], prefixElement, w.id), name...)
 	return tx.peek(tx.key)
 }
@@ -452,7 +489,7 @@ func (tx *Tx) batchBytes() (n int) {
 	}
 	for _, r := range tx.dirty {
 		if n += len(r.key) + len(r.val) + perRecord; r.row != nil {
-			n += len(r.row.val)
+			n += r.row.bytes()
 		}
 	}
 	if n < large {
@@ -468,6 +505,8 @@ func (tx *Tx) apply(sync bool) *pebble.Batch {
 	if len(tx.dirty) == 0 && !tx.unsynced || db.failure.Load() != nil {
 		return nil
 	}
+	tx.closeIdle()
+	tx.undo.forget()
 	b := db.index.NewBatchWithSize(tx.batchBytes())
 	if tx.cleared {
 		tx.writeClear(b)
@@ -482,7 +521,7 @@ func (tx *Tx) apply(sync bool) *pebble.Batch {
 	}
 	tx.gaps.fill(b)
 	clear(tx.dirty)
-	tx.dirty, tx.order, tx.admitted = tx.dirty[:0], nil, 0
+	tx.dirty, tx.order, tx.admitted, tx.appliedSize = tx.dirty[:0], nil, 0, tx.size
 	tx.counters.time = tx.now
 	tx.scratch = tx.counters.append(tx.scratch[:0])
 	check := b.Set([]byte{prefixCounters}, tx.scratch, nil)
@@ -572,38 +611,6 @@ func (tx *Tx) writeExpiry(b *pebble.Batch, r *rec) {
 // expiryKey returns the key of the record that says when the row under key expires.
 func expiryKey(ms int64, key string) []byte {
 	return append(binary.BigEndian.AppendUint64([]byte{prefixExpiry}, uint64(ms)), key[1:]...)
-}
-
-// Whole runs fn, which may have many commands, as one unit of which nothing stays when it
-// returns an error. It must not be part of another unit.
-func (tx *Tx) Whole(fn func() error) error { return tx.whole(fn) }
-
-// whole runs fn as one unit of which nothing stays when it returns an error.
-func (tx *Tx) whole(fn func() error) error {
-	if len(tx.dirty) > 0 {
-		tx.apply(false) // what is changed from here on is fn's
-	}
-	tx.Unit()
-	before := tx.counters
-	tx.tentative = true
-	defer func() { tx.tentative, tx.withheld = false, nil }()
-	err := fn()
-	if err == nil {
-		tx.db.publish(tx.withheld...)
-		return nil
-	}
-	tx.cleared, tx.nextOverdue = false, nil
-	for _, r := range tx.dirty {
-		delete(tx.recs, r.key)
-	}
-	clear(tx.dirty)
-	tx.dirty, tx.order = tx.dirty[:0], nil
-	if tx.txn == nil {
-		clear(tx.db.ranks)
-	}
-	before.seq = tx.counters.seq
-	tx.counters = before
-	return err
 }
 
 // Spoil gives up a unit that ended in the middle: if it has changed anything the

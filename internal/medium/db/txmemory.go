@@ -8,7 +8,7 @@ func (tx *Tx) MemoryEstimate() int { return tx.size }
 func (tx *Tx) Memory() (bytes int) {
 	for key, r := range tx.recs {
 		if bytes += len(key) + recCost; r.row != nil {
-			bytes += len(r.row.val)
+			bytes += r.row.bytes()
 		} else {
 			bytes += len(r.val)
 		}

@@ -31,6 +31,7 @@ type Txn struct {
 	keys    [kinds]int64      // how many there were then
 	seen    map[string]seen   // the rows it has read, as they were
 	missed  map[missed]bool   // the elements it has asked for where there was no collection
+	packed  map[string]bool   // the elements of packed rows that it has used, by storage key
 	made    map[uint64]string // the collections it has made: id to row
 	scanned bool              // it looked at what keys there are
 	stale   bool              // and has left out one that its snapshot has, as expired
@@ -81,7 +82,8 @@ func (db *DB) Begin(ctx context.Context, timeout time.Duration) (*Txn, error) {
 	if err := db.Err(); err != nil {
 		return nil, err
 	}
-	t := &Txn{db: db, seen: make(map[string]seen), missed: make(map[missed]bool), made: make(map[uint64]string)}
+	t := &Txn{db: db, seen: make(map[string]seen), missed: make(map[missed]bool), made: make(map[uint64]string),
+		packed: make(map[string]bool)}
 	tx := db.Enter()
 	if db.closed.Load() || db.Err() != nil {
 		tx.Leave()
@@ -232,7 +234,7 @@ func (t *Txn) end(why error) {
 		t.db.noted = 0
 	}
 	t.over = why
-	t.fns, t.seen, t.missed, t.made, t.tx.recs, t.tx.dirty = nil, nil, nil, nil, nil, nil
+	t.fns, t.seen, t.missed, t.packed, t.made, t.tx.recs, t.tx.dirty = nil, nil, nil, nil, nil, nil, nil
 	if err := t.snap.Close(); err != nil {
 		t.db.fail(fmt.Errorf("close a snapshot: %w", err))
 	}
@@ -313,8 +315,13 @@ func (t *Txn) elementsChanged(tx *Tx) bool {
 	for id, key := range t.made {
 		names[string(collection(nil, prefixElement, id))] = tx.find(key[1], []byte(key[2:])).row.id
 	}
-	for key := range t.tx.recs {
-		if key[0] != prefixElement {
+	for key := range t.packed {
+		if t.db.changed[key] > t.begun {
+			return true
+		}
+	}
+	for key, r := range t.tx.recs {
+		if key[0] != prefixElement || r.unpacked {
 			continue
 		}
 		if id := names[key[:9]]; id != 0 {

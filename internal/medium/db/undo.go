@@ -1,0 +1,127 @@
+package db
+
+import "slices"
+
+// A unit that may be taken back does not wait for the changes before it to be given to the index.
+// It saves each of their records when it first looks at it. So a thousand scripts that change the
+// same keys between two syncs write them a few times, not a thousand.
+
+// A unit begins with no more changed records than these, since each walk looks at them all.
+const (
+	maxUndoRecords = 384
+	maxUndoBytes   = 4 << 20
+)
+
+// undo is what Tx.whole needs to take a unit back.
+type undo struct {
+	unit    uint32 // counts; see rec.saved
+	earlier int    // how many of Tx.dirty were changed before the unit
+	cleared []*rec // the same records, once clearAll has removed them from there
+	saved   []savedRec
+}
+
+// savedRec is a changed record as the unit has found it.
+type savedRec struct {
+	r      *rec
+	val    []byte
+	row    row
+	stream StreamState
+}
+
+// save is called before a record is changed that was changed before the unit.
+func (u *undo) save(r *rec) {
+	r.saved = u.unit
+	s := savedRec{r: r, val: r.val}
+	if r.row != nil {
+		if s.row = *r.row; s.row.stream != nil {
+			s.stream = *s.row.stream
+		}
+	}
+	u.saved = append(u.saved, s)
+}
+
+// forget says that nothing is left to restore.
+func (u *undo) forget() {
+	clear(u.saved)
+	u.earlier, u.cleared, u.saved = 0, nil, u.saved[:0]
+}
+
+// Whole runs fn, which may have many commands, as one unit of which nothing stays when it
+// returns an error. It must not be part of another unit.
+func (tx *Tx) Whole(fn func() error) error { return tx.whole(fn) }
+
+// whole runs fn as one unit of which nothing stays when it returns an error.
+func (tx *Tx) whole(fn func() error) error {
+	u := &tx.undo
+	u.unit++
+	if len(tx.dirty) > 0 && (len(tx.dirty) > maxUndoRecords || tx.size-tx.appliedSize > maxUndoBytes || tx.cleared || u.unit == 0) {
+		tx.apply(false)
+	}
+	u.earlier = len(tx.dirty)
+	tx.Unit()
+	before := tx.counters
+	tx.tentative = true
+	defer func() {
+		tx.tentative, tx.withheld = false, nil
+		u.forget()
+	}()
+	err := fn()
+	if err == nil {
+		tx.db.publish(tx.withheld...)
+		return nil
+	}
+	tx.takeBack()
+	before.seq = tx.counters.seq
+	tx.counters = before
+	return err
+}
+
+// takeBack makes the records in memory what they were before the unit.
+func (tx *Tx) takeBack() {
+	u := &tx.undo
+	if tx.cleared { // what was read since is wrong too
+		clear(tx.recs)
+		tx.dirty = u.cleared
+	} else {
+		for _, r := range tx.dirty[u.earlier:] {
+			delete(tx.recs, r.key)
+		}
+		tx.dirty = slices.Delete(tx.dirty, u.earlier, len(tx.dirty))
+	}
+	for _, r := range tx.dirty {
+		tx.recs[r.key] = r
+	}
+	for _, s := range u.saved {
+		if s.r.val = s.val; s.r.row != nil {
+			s.row.val = slices.Clip(s.row.val) // the unit may have appended to it, and given that out
+			if *s.r.row = s.row; s.row.stream != nil {
+				*s.row.stream = s.stream
+			}
+		}
+	}
+	tx.cleared, tx.nextOverdue, tx.order = false, nil, nil
+	if tx.txn == nil {
+		clear(tx.db.ranks)
+	}
+}
+
+// beforeClear keeps the records of earlier units for takeBack.
+func (tx *Tx) beforeClear() {
+	if u := &tx.undo; tx.tentative && !tx.cleared {
+		u.cleared, u.earlier = slices.Clone(tx.dirty[:u.earlier]), 0
+	}
+}
+
+// unitRecords visits the records that the unit of Whole has changed, and some that it has only read.
+func (tx *Tx) unitRecords(yield func(*rec) bool) {
+	for _, s := range tx.undo.saved {
+		if !yield(s.r) {
+			return
+		}
+	}
+	for _, r := range tx.dirty[tx.undo.earlier:] {
+		if !yield(r) {
+			return
+		}
+	}
+}
