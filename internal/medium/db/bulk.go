@@ -463,7 +463,7 @@ func (tx *Tx) forgetAll() {
 	tx.closeIdle()
 	clear(tx.recs)
 	clear(tx.gaps)
-	tx.size = 0
+	tx.size, tx.appliedSize = 0, 0
 	if tx.writes != nil {
 		tx.writes.noteAll()
 	}

@@ -316,7 +316,7 @@ func (tx *Tx) clearAll() {
 	tx.cleared, tx.counters.keys = true, [kinds]int64{}
 	tx.dirty, tx.order = slices.DeleteFunc(tx.dirty, func(r *rec) bool { return tx.hidden([]byte(r.key[:1])) }), nil
 	clear(tx.recs)
-	tx.size = 0
+	tx.size, tx.appliedSize = 0, 0
 	for _, r := range tx.dirty {
 		tx.recs[r.key] = r
 	}

@@ -169,6 +169,7 @@ func (tx *Tx) unpack(w *row) {
 		tx.key = append(collection(tx.key[:0], prefixElement, w.id), name...)
 		r := tx.blind(tx.key)
 		r.val, r.unpacked = val, true
+		tx.admitted += int64(len(r.key) + len(val))
 		tx.markDirty(r)
 	}
 	w.packed = nil

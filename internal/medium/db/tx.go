@@ -429,6 +429,9 @@ func (tx *Tx) shape() {
 // collection that has become empty.
 func (tx *Tx) changed(r *rec, class byte, event string) {
 	r.row.seq = tx.seq()
+	if !r.dirty { // the command was admitted for one element, and all are written
+		tx.admitted += int64(len(r.row.packed))
+	}
 	tx.touch(r)
 	tx.event(class, event, r)
 	if r.row.kind > String && r.row.count == 0 && r.row.kind != Stream {

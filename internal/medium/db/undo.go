@@ -54,7 +54,7 @@ func (tx *Tx) Whole(fn func() error) error { return tx.whole(fn) }
 func (tx *Tx) whole(fn func() error) error {
 	u := &tx.undo
 	u.unit++
-	if len(tx.dirty) > 0 && (len(tx.dirty) > maxUndoRecords || tx.size-tx.appliedSize > maxUndoBytes || tx.cleared || u.unit == 0) {
+	if len(tx.dirty) > 0 && !tx.mayShareBatch() {
 		tx.apply(false)
 	}
 	u.earlier = len(tx.dirty)
@@ -74,6 +74,13 @@ func (tx *Tx) whole(fn func() error) error {
 	before.seq = tx.counters.seq
 	tx.counters = before
 	return err
+}
+
+// mayShareBatch reports whether a unit may begin beside the changes before it. The volume hears
+// of changes only with their batch, so Fits is right only if those could not fill it.
+func (tx *Tx) mayShareBatch() bool {
+	return len(tx.dirty) <= maxUndoRecords && tx.size-tx.appliedSize <= maxUndoBytes && !tx.cleared &&
+		tx.undo.unit != 0 && tx.db.fits(tx.admitted+2*maxUndoBytes)
 }
 
 // takeBack makes the records in memory what they were before the unit.
