@@ -209,7 +209,9 @@ func (b *Backend) HoldGroup(ctx context.Context, r *atollv1.HoldGroupRequest) (*
 	b.wg.Go(func() {
 		own, cancel := context.WithTimeout(context.WithoutCancel(ctx), atoll.RequestTimeout)
 		defer cancel()
-		g.made, g.err = b.createVersions(own, recs, r.Request, r.Id, g.hold)
+		if g.made, g.err = b.createVersions(own, recs, r.Request, r.Id, g.hold); g.err == nil {
+			_ = b.awaitReadable(own, recs) // the versions are made in any case
+		}
 		close(g.done)
 		select {
 		case <-g.told:

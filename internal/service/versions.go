@@ -128,15 +128,27 @@ func (b *Backend) CreateVersion(ctx context.Context, r *atollv1.CreateVersionReq
 		}
 	}
 	out, err := b.createVersions(ctx, recs, r, "", nil)
-	if err != nil || !api.Forwarded(ctx) {
-		return out, err
+	if err != nil {
+		return nil, err
 	}
-	for _, rec := range recs { // whoever asked reads them without us
-		if err := b.volumes.Settled(ctx, rec.ID); err != nil {
-			return nil, err
-		}
+	if err := b.awaitReadable(ctx, recs); err != nil && api.Forwarded(ctx) { // whoever asked reads them without us
+		return nil, err
 	}
 	return out, nil
+}
+
+// awaitReadable waits until the other servers, if there are any, can read the versions that were
+// made here. Those are durable even if it fails.
+func (b *Backend) awaitReadable(ctx context.Context, recs []catalog.Medium) error {
+	if len(b.cat.State().Processes) <= 1 && !api.Forwarded(ctx) {
+		return nil
+	}
+	for _, rec := range recs {
+		if err := b.volumes.Settled(ctx, rec.ID); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // createVersions makes versions of volumes of this server at one point. When others
