@@ -32,10 +32,10 @@ compile:          # what the tests need, while packages are installed; "build" s
 	@GO=$(GO) bash scripts/release.sh >/dev/null || [ $$? = 3 ]
 
 compile-race:     # what "race" links
-	@GOGC=400 CGO_ENABLED=1 $(GO) list -race -test -export . ./cbd ./cmd/... ./internal/... ./mimei >/dev/null
+	@GOGC=400 CGO_ENABLED=1 $(GO) list -race -test -export $(or $(RACE),. ./cbd ./cmd/... ./internal/... ./mimei) >/dev/null
 
-race: compile-race ## the quick tests under the race detector (needs a C compiler)
-	@GO=$(GO) bash scripts/test.sh race
+race: compile-race ## the quick tests under the race detector, of all packages or those in RACE (needs a C compiler)
+	@GO=$(GO) RACE='$(RACE)' bash scripts/test.sh race
 
 fuzz:             ## every fuzz target (or those matching FUZZ) for FUZZ_TIME, default 20s
 	@GO=$(GO) bash scripts/fuzz.sh

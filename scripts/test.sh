@@ -20,7 +20,9 @@ short() {
   local slow packages
   slow=$(grep -v '^#' scripts/slow-tests.txt | paste -sd '|')
   mapfile -t packages < <($go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | grep -Ev '/(e2e|internal/sim)(/|$)')
-  $go test -vet=off -short -p 3 -timeout 15m -skip "^($slow)\$" "$@" ./internal/server "${packages[@]}"
+  packages=(./internal/server "${packages[@]}")
+  [ -z "${RACE:-}" ] || read -ra packages <<<"$RACE"
+  $go test -vet=off -short -p 3 -timeout 15m -skip "^($slow)\$" "$@" "${packages[@]}"
 }
 
 # Tests that only "make test-long" runs. Together they take many minutes on two cores.
