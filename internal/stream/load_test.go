@@ -26,3 +26,27 @@ func TestLoadOfLongReads(t *testing.T) {
 		}
 	})
 }
+
+// A local node is preferred however many reads it has, until it is slow; and later tried again.
+func TestLocalNodeIsPreferred(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var l load
+		epoch := time.Now()
+		preferredAfter := func(took time.Duration) bool {
+			for range 32 {
+				defer l.end(epoch, l.begin(epoch), atoll.BlockSize)
+			}
+			time.Sleep(took)
+			return l.localCost(epoch) < int64(remoteCost)
+		}
+		if preferredAfter(time.Millisecond); !preferredAfter(time.Millisecond) {
+			t.Error("not preferred with 32 quick reads under way")
+		}
+		if preferredAfter(20 * time.Millisecond); preferredAfter(20*time.Millisecond) || l.localCost(epoch) < int64(remoteCost) {
+			t.Error("preferred although it is slow")
+		}
+		if time.Sleep(time.Second); l.localCost(epoch) >= int64(remoteCost) {
+			t.Error("never tried again")
+		}
+	})
+}

@@ -73,8 +73,10 @@ func (n *Nodes) order(seg atoll.SegmentID, members []atoll.NodeID, list *[atoll.
 		if i == favourite {
 			key /= 2
 		}
-		if !p.local {
-			key += int64(time.Millisecond)
+		if p.local {
+			key = p.load.localCost(n.epoch)
+		} else {
+			key += int64(remoteCost)
 		}
 		if n.anySuspects() {
 			if now.IsZero() {
