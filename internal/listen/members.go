@@ -96,7 +96,7 @@ func (m *Members) greet(ctx context.Context, c net.Conn) (net.Conn, error) {
 		}
 		return own, err
 	}
-	t := tls.Server(c, conf)
+	t := tls.Server(host.Batch(c), conf)
 	err := t.HandshakeContext(ctx)
 	if err == nil && !pki.IsServer(t.ConnectionState().PeerCertificates[0]) {
 		err = fmt.Errorf("its certificate is not that of a server: %w", atoll.ErrIdentity)

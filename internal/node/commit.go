@@ -29,6 +29,8 @@ type item struct {
 	barrier chan struct{} // closed when all before it is done
 }
 
+func (it *item) alone() bool { return it.a != nil && it.a.Alone }
+
 // haul is what a node has in one round.
 type haul struct {
 	node  *Node
@@ -395,6 +397,8 @@ func (h *haul) finish(start, now time.Time, why error) {
 			}
 			n.metrics.appended(it.a.Queued, took)
 		}
-		n.answer(it.a, err)
+		if it.a.Err = err; it.a.Done == nil || !it.a.Received() {
+			n.answer(it.a, err)
+		}
 	}
 }

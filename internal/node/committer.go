@@ -35,6 +35,7 @@ type Committer struct {
 
 	// Of whoever has the turn.
 	busy    []*haul // of this round
+	lone    bool    // it was one append of a sender that had no other
 	ops     []host.WriteOp
 	many    host.Together
 	landing sync.WaitGroup // of the round that is flushed in the background
@@ -102,7 +103,7 @@ func (c *Committer) leave(n *Node) {
 // loop commits rounds.
 func (c *Committer) loop(turn, wake, stop, done chan struct{}) {
 	defer close(done)
-	for {
+	for lone := false; ; {
 		select {
 		case <-wake:
 		case <-stop:
@@ -110,7 +111,9 @@ func (c *Committer) loop(turn, wake, stop, done chan struct{}) {
 		}
 		// Those who were answered last round are ready to send the next
 		// batches: let them, or rounds become small and slow.
-		runtime.Gosched()
+		if !lone {
+			runtime.Gosched()
+		}
 		select {
 		case turn <- struct{}{}:
 		default:
@@ -120,8 +123,8 @@ func (c *Committer) loop(turn, wake, stop, done chan struct{}) {
 		c.mu.Lock()
 		nodes := c.mu.nodes
 		c.mu.Unlock()
-		if c.gathered() {
-			c.round(nodes...)
+		if c.gathered() && c.round(nodes...) {
+			lone = c.lone
 		}
 		<-turn
 	}
@@ -146,6 +149,7 @@ func (c *Committer) round(nodes ...*Node) bool {
 			c.busy = append(c.busy, n.haul())
 		}
 	}
+	c.lone = len(c.busy) == 1 && len(c.busy[0].items) == 1 && c.busy[0].items[0].alone()
 	c.commit(start, true)
 	return len(c.busy) > 0
 }

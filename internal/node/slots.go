@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	fillPiece  = 1 << 20
+	fillPiece  = 256 << 10 // an append may have to wait for one
 	fillPrefix = "fill-"
-	fillPause  = 20 * time.Millisecond  // between pieces while appends arrive
+	fillPause  = 5 * time.Millisecond   // between pieces while appends arrive
 	fillBusy   = 100 * time.Millisecond // an append so recent means busy
 	fillRetry  = 5 * time.Second        // after an error or on a full disk
 	fillHeavy  = 256 << 10              // bytes appended at once from which filling waits

@@ -159,8 +159,13 @@ func (c *leasedConn) Close() error {
 
 // SyscallConn implements syscall.Conn.
 func (c *leasedConn) SyscallConn() (syscall.RawConn, error) {
-	return c.Conn.(*net.TCPConn).SyscallConn()
+	return c.Conn.(syscall.Conn).SyscallConn()
 }
 
+// NetConn returns the connection below.
+func (c *leasedConn) NetConn() net.Conn { return c.Conn }
+
 // SetLinger is that of net.TCPConn.
-func (c *leasedConn) SetLinger(seconds int) error { return c.Conn.(*net.TCPConn).SetLinger(seconds) }
+func (c *leasedConn) SetLinger(seconds int) error {
+	return c.Conn.(interface{ SetLinger(int) error }).SetLinger(seconds)
+}

@@ -34,7 +34,7 @@ func (r *Remote) Dial(ctx context.Context, alpn string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	raw = r.router.leases.bind(serverOf(&r.Process), raw)
+	raw = r.router.leases.bind(serverOf(&r.Process), host.Batch(raw))
 	conf := r.router.identity.ClientTLS("")
 	conf.NextProtos = []string{alpn}
 	conn := tls.Client(raw, conf)

@@ -10,6 +10,10 @@ import (
 // appender takes the writer's turn and lets the core decide; when that sends a
 // batch, and all its nodes are of this process and idle, it carries that out as
 // well. It has no turn while disks work: timers go on, and others may submit.
+//
+// With remote nodes, the appender writes to their connections and leaves the local disk to its
+// committer, so that it can go on without a disk that hangs. Whoever gets an answer gives it to the
+// core, and only the last one wakes the appender.
 
 // aloneRuns is how many batches must have been one lone entry.
 const aloneRuns = 16
@@ -91,4 +95,23 @@ func (w *Writer) land(f *flight) {
 		w.burst = append(w.burst, &f.appends[i])
 	}
 	w.apply(event{kind: evTick}, nil)
+}
+
+// answerReceiver is a Writer that lets nodes' goroutines take in their answers themselves.
+type answerReceiver Writer
+
+// TryReceive implements wire.Receiver.
+func (r *answerReceiver) TryReceive(a *wire.Append) bool {
+	w := (*Writer)(r)
+	if !w.turn.TryLock() {
+		return false
+	}
+	if w.core.stopped != nil || w.core.room() == 0 { // the writer's goroutine has to hear of new room
+		w.turn.Unlock()
+		return false
+	}
+	w.burst = append(w.burst, a)
+	w.apply(event{kind: evTick}, nil)
+	w.leave()
+	return true
 }

@@ -88,3 +88,28 @@ func TestDirectStuck(t *testing.T) {
 		}
 	})
 }
+
+// A lone append whose nodes answer in their own goroutines does not wait for one that hangs.
+func TestLoneAppendLeavesStuckNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		w := c.writer(nil)
+		for key := range uint64(2 * aloneRuns) {
+			mustAppend(t, w, key, 1)
+			synctest.Wait()
+		}
+		if !w.flights[0].appends[0].Alone {
+			t.Fatal("the appends are not marked as lone ones")
+		}
+		c.nodes[1].pause()
+		began := time.Now()
+		mustAppend(t, w, 100, 1)
+		if took := time.Since(began); took > time.Second/2 {
+			t.Errorf("it took %v of virtual time", took)
+		}
+		c.nodes[1].resume()
+		if err := w.Close(context.Background()); err != nil {
+			t.Error(err)
+		}
+	})
+}

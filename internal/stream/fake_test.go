@@ -128,8 +128,9 @@ func (n *fakeNode) run() {
 			n.carryOut(a)
 			<-n.turn
 			vec.Release()
-			n.queued.Add(-1)
-			a.Done <- a
+			if n.queued.Add(-1); !a.Received() {
+				a.Done <- a
+			}
 		}
 	}
 }

@@ -48,18 +48,28 @@ func (w *Writer) send(fx effect) {
 	if m := w.opts.Metrics; m != nil {
 		observe(m.queue, f.sent-f.queued)
 	}
+	var receiver wire.Receiver
+	if w.staged.wanted {
+		receiver = (*answerReceiver)(w)
+	}
 	for i := range s.nodes {
 		f.appends[i] = wire.Append{
 			Seg: s.id, Epoch: w.opts.Epoch, Offset: fx.at, Vec: f.vec, Done: w.answers,
 			User: uint64(f.slot)<<8 | uint64(i), Node: s.ids[i],
 			Paced: w.opts.Lane == catalog.Bulk, // else background work would give way to its own manifests
+			Alone: w.staged.wanted, Receiver: receiver,
 		}
 	}
 	if w.stage(s, f) {
 		return
 	}
-	for i, node := range s.nodes {
-		node.Append(&f.appends[i])
+	// Remote nodes come first: they have the longer way, and may be written to from here.
+	for _, local := range [...]bool{false, true} {
+		for i, node := range s.nodes {
+			if _, direct := node.(wire.Direct); direct == local {
+				node.Append(&f.appends[i])
+			}
+		}
 	}
 }
 

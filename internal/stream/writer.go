@@ -100,8 +100,8 @@ type Writer struct {
 	queued atomic.Int32 // entries given to submit that the core does not have yet
 
 	// The rest belongs to whoever has the turn: the goroutine of run, or one that
-	// appends (direct.go).
-	turn    sync.Mutex // held for memory work only
+	// appends or brings an answer (direct.go).
+	turn    sync.Mutex // held for nothing that waits
 	staged  staged
 	core    *writerCore
 	ring    [maxEntries]*Entry // by position modulo size
@@ -183,7 +183,7 @@ func OpenWriter(o WriterOptions) (*Writer, error) {
 	w.core = newWriterCore(coreConfig{
 		timeout: o.Timeout, idle: max(o.Idle, 0),
 		soft: 50 * time.Millisecond, hard: 250 * time.Millisecond, silent: time.Second,
-		segment: atoll.BlockNo(o.Policy.Segment), copies: o.Policy.Replicas, retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 16, bugs: activeBugs(),
+		segment: atoll.BlockNo(o.Policy.Segment), copies: o.Policy.Replicas, retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 32, bugs: activeBugs(),
 	})
 	w.wg.Go(w.runCatalog)
 	w.wg.Go(w.run)

@@ -79,7 +79,7 @@ func (c *Client) link(seg atoll.SegmentID) *link {
 	return c.links[h%uint64(len(c.links))]
 }
 
-// Append implements Node. It blocks for memory work only.
+// Append implements Node. It never waits for the peer.
 func (c *Client) Append(a *Append) {
 	size := a.Vec.Size()
 	if size < atoll.BlockSize || size > maxPayload || size%atoll.BlockSize != 0 {
@@ -95,7 +95,7 @@ func (c *Client) Append(a *Append) {
 		node: c.node, incarnation: c.incarnation, timeout: atoll.RequestTimeout,
 		seg: a.Seg, epoch: a.Epoch, block: a.Offset,
 	}
-	vec := a.Vec.Retain()
+	vec, alone := a.Vec.Retain(), a.Alone
 	// From here on a may come back at any time and is not looked at any more.
 	_, id, _, err := conn.register(mAppend, size+minCost, a, nil)
 	if err != nil {
@@ -110,7 +110,11 @@ func (c *Client) Append(a *Append) {
 	}
 	r.encode(p[headerSize:])
 	conn.out.commit(p, &header{method: mAppend, id: id, payload: size}, vec, nil, 0)
-	conn.out.signal()
+	if alone {
+		conn.out.trySend()
+	} else {
+		conn.out.signal()
+	}
 }
 
 // refuse gives an append back at once.

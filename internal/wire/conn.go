@@ -158,7 +158,7 @@ func (c *conn) dial() (net.Conn, error) {
 	raw.SetDeadline(time.Now().Add(helloTimeout))
 	stream := raw
 	if o.tls != nil {
-		stream = tls.Client(raw, o.tls)
+		stream = tls.Client(host.Batch(raw), o.tls)
 	}
 	c.br = bufio.NewReaderSize(&patient{c: c, conn: stream}, readBuffer)
 	if err := c.hello(stream); err != nil {

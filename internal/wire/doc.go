@@ -17,6 +17,10 @@
 // has finished and answers in one write. The link's receiving goroutine gives
 // the Append back on its Done channel.
 //
+// An append that has no company skips both writing goroutines: its sender, and
+// the node that has finished it, write to the socket as far as that needs no
+// waiting (trySend). Its answer goes to the Append's Receiver.
+//
 // Rules:
 //
 //	L1  A connection belongs to one cluster: both ends compare it first. Every
@@ -36,7 +40,8 @@
 //	    thinks.
 //
 // Locks: link.mu, conn.mu and sender.mu guard memory work only, and none is
-// taken while another is held. Objects that hold channels belong to one link or
+// taken while another is held. sender.writing comes before sender.mu, and only
+// the writing goroutine waits for it. Objects that hold channels belong to one link or
 // session and are never shared through a process-wide pool, so that a bubble of
 // testing/synctest keeps its own.
 //

@@ -67,7 +67,9 @@ func (n *memNode) Append(a *Append) {
 		n.held = append(n.held, a)
 		return
 	}
-	a.Done <- a
+	if !a.Received() {
+		a.Done <- a
+	}
 }
 
 func (n *memNode) append(a *Append) error {
@@ -96,7 +98,9 @@ func (n *memNode) letGo() {
 	n.held, n.keep = nil, false
 	n.mu.Unlock()
 	for _, a := range held {
-		a.Done <- a
+		if !a.Received() {
+			a.Done <- a
+		}
 	}
 }
 

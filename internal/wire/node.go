@@ -122,6 +122,10 @@ type Append struct {
 	Vec    *host.Vec      // header block and payload, identical on all copies
 	Paced  bool           // work that can wait: how long it takes tells nothing of what users see
 	Done   chan<- *Append // must have room for every append in flight
+	// Alone says that the sender has nothing else to send soon, so nothing is gained by waiting.
+	Alone bool
+	// Receiver, unless nil, is offered the answer before Done.
+	Receiver Receiver
 
 	// The answer. Err is nil when the batch is on stable storage.
 	// ErrFenced, ErrSealed, ErrGap, ErrNoSpace, ErrIO, ErrUnreachable, ErrBusy…
@@ -131,6 +135,16 @@ type Append struct {
 	User   uint64        // for the sender
 	Node   atoll.NodeID  // for the sender
 }
+
+// Receiver takes answers in the goroutine that has them, which saves waking another.
+type Receiver interface {
+	// TryReceive reports whether it has taken the answer. It waits for nothing.
+	TryReceive(*Append) bool
+}
+
+// Received offers the answer to the Receiver, and reports whether that has taken it. The caller
+// holds no lock that Node.Append takes.
+func (a *Append) Received() bool { return a.Receiver != nil && a.Receiver.TryReceive(a) }
 
 // Grade says how far a node can vouch for what it holds of a segment.
 type Grade uint8

@@ -29,7 +29,9 @@ func (c *conn) receive() error {
 // handBack returns finished appends in one pass.
 func (c *conn) handBack() {
 	for i, a := range c.done {
-		a.Done <- a
+		if !a.Received() {
+			a.Done <- a
+		}
 		c.done[i] = nil
 	}
 	c.done = c.done[:0]

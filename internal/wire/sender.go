@@ -1,6 +1,8 @@
 package wire
 
 import (
+	"cmp"
+	"math"
 	"net"
 	"runtime"
 	"slices"
@@ -10,7 +12,7 @@ import (
 )
 
 // sender is the outgoing half of a connection: a queue that anyone may add to
-// and one goroutine that empties it. Headers and bodies are encoded at once into
+// and one goroutine at a time empties. Headers and bodies are encoded at once into
 // one run of memory; payloads stay where they are.
 type sender struct {
 	conn     net.Conn
@@ -22,15 +24,18 @@ type sender struct {
 		sync.Mutex // guards the fields below
 		ctl        []byte
 		items      []item
+		payload    int // of items
 		closed     bool
 	}
 
-	// Of the writing goroutine.
-	ctl    []byte
-	items  []item
-	slices net.Buffers // backing store
-	rest   net.Buffers // what a write has still to do
-	gather []byte
+	// Of whoever holds writing: the writing goroutine, or trySend.
+	writing sync.Mutex
+	batched *host.Batched // below conn, or nil
+	ctl     []byte
+	items   []item
+	slices  net.Buffers // backing store
+	rest    net.Buffers // what a write has still to do
+	gather  []byte
 }
 
 // item is one queued frame.
@@ -48,7 +53,9 @@ const gatherSize = 64 << 10
 // start sets the connection to write to. It is called once, by the writing
 // goroutine or before it.
 func (s *sender) start(conn net.Conn) {
-	s.conn = conn
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	s.conn, s.batched = conn, host.BatchedBelow(conn)
 	switch conn.(type) {
 	case *net.TCPConn, *net.UnixConn:
 		s.vectored = true
@@ -78,6 +85,7 @@ func (s *sender) commit(p []byte, h *header, vec *host.Vec, buf *host.Buffer, co
 	}
 	encodeHeader(p, h)
 	s.mu.items = append(s.mu.items, item{len(p), vec, buf, cost})
+	s.mu.payload += h.payload
 	s.mu.Unlock()
 }
 
@@ -101,10 +109,49 @@ func (s *sender) close() {
 // flush writes all that is queued and returns the sum of the costs. Only the
 // writing goroutine calls it, after yielding once (see pause).
 func (s *sender) flush() (cost int, err error) {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	s.take(math.MaxInt)
+	s.batched.Hold()
+	cost, err = s.write()
+	return cost, cmp.Or(err, s.batched.Flush())
+}
+
+// trySend is signal, but writes the queue from the caller's goroutine if that needs no waiting.
+// It returns the sum of the costs of what it has written.
+func (s *sender) trySend() (cost int) {
+	sent := false
+	if s.writing.TryLock() {
+		if s.batched.TryHold() {
+			var err error
+			taken := s.take(host.TryFlushBytes)
+			if cost, err = s.write(); err != nil {
+				s.batched.Close() // so that the receiver ends the connection
+			}
+			sent = s.batched.TryFlush() && taken
+		}
+		s.writing.Unlock()
+	}
+	if !sent {
+		s.signal()
+	}
+	return cost
+}
+
+// take takes the queue for write, unless it has more than so many bytes.
+func (s *sender) take(limit int) bool {
 	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.items = s.items[:0]; len(s.mu.ctl)+s.mu.payload > limit {
+		return false
+	}
 	s.ctl, s.mu.ctl = s.mu.ctl, s.ctl[:0]
-	s.items, s.mu.items = s.mu.items, s.items[:0]
-	s.mu.Unlock()
+	s.items, s.mu.items, s.mu.payload = s.mu.items, s.items, 0
+	return true
+}
+
+// write writes what was taken and returns the sum of the costs.
+func (s *sender) write() (cost int, err error) {
 	if len(s.items) == 0 {
 		return 0, nil
 	}

@@ -43,6 +43,7 @@ type session struct {
 	used     atomic.Int64  // bytes outstanding
 	room     chan struct{} // a token after used shrank
 	draining atomic.Bool
+	ended    atomic.Bool // no more jobs come
 
 	heard    atomic.Int64 // bytes received
 	lastSeen int64        // of the watcher
@@ -98,6 +99,7 @@ func (c *session) run() {
 	}
 	close(c.work)
 	c.wg.Wait()
+	c.ended.Store(true)
 	close(c.stop)
 	writer.Wait()
 	c.out.close()
@@ -151,7 +153,7 @@ func (c *session) hello() error {
 	c.raw.SetDeadline(time.Now().Add(o.Hello))
 	stream := c.raw
 	if o.TLS != nil {
-		t := tls.Server(c.raw, o.TLS)
+		t := tls.Server(host.Batch(c.raw), o.TLS)
 		if err := t.HandshakeContext(c.ctx); err != nil {
 			return err
 		}
@@ -381,7 +383,7 @@ func (c *session) append(j *job, h *header) error {
 	a.Seg, a.Epoch, a.Offset = j.req.seg, j.req.epoch, j.req.block
 	a.Vec, a.Done, a.Node = vec, c.done, j.req.node
 	a.Err, a.Queued, a.Commit = nil, 0, 0
-	c.appends.Add(1)
+	a.Receiver, a.Alone = c, c.appends.Add(1) == 1 && c.br.Buffered() == 0
 	j.node.Append(a)
 	return nil
 }
@@ -460,9 +462,26 @@ func (c *session) collect() {
 	}
 }
 
-// appended answers an append.
+// TryReceive implements Receiver: the last append that nodes had is answered at once.
+func (c *session) TryReceive(a *Append) bool {
+	if c.appends.Load() > 1 {
+		return false
+	}
+	c.answerAppend(a)
+	c.unreserve(c.out.trySend())
+	if c.appends.Add(-1); c.ended.Load() {
+		c.out.signal() // the writing goroutine waits for the last append
+	}
+	return true
+}
+
+// appended answers an append in the writing goroutine.
 func (c *session) appended(a *Append) {
 	c.appends.Add(-1)
+	c.answerAppend(a)
+}
+
+func (c *session) answerAppend(a *Append) {
 	a.Vec.Release()
 	a.Vec = nil
 	j := c.jobs[a.User]

@@ -264,8 +264,8 @@ func appendMany(t *testing.T, c *Client, seg atoll.SegmentID, n int) {
 		if a.Vec = nil; i >= n {
 			continue
 		}
-		p := pattern(i, 1+i%5)
-		*a = Append{Seg: seg, Epoch: 1, Offset: at, Vec: vecOf(p), Done: done}
+		p := pattern(i, 1+i%5+i%16/15*80)
+		*a = Append{Seg: seg, Epoch: 1, Offset: at, Vec: vecOf(p), Done: done, Alone: i%3 > 0}
 		at += atoll.BlockNo(len(p) / atoll.BlockSize)
 		want = append(want, p...)
 		c.Append(a)

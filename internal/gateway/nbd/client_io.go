@@ -1,12 +1,14 @@
 package nbd
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"runtime"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
 )
 
 // submit queues o, and sends all that is queued unless another goroutine is at
@@ -92,6 +94,13 @@ func (c *Client) write() error {
 		_, err := c.vec.WriteTo(c.nc)
 		return err
 	}
+	batched := host.BatchedBelow(c.nc)
+	batched.Hold()
+	return cmp.Or(c.writeFlat(), batched.Flush())
+}
+
+// writeFlat copies small slices together.
+func (c *Client) writeFlat() error {
 	c.flat = c.flat[:0]
 	for _, p := range c.slices {
 		if len(p) < directBytes {

@@ -2,6 +2,7 @@ package nbd
 
 import (
 	"bufio"
+	"errors"
 	"net"
 	"runtime"
 	"slices"
@@ -143,10 +144,11 @@ type replies struct {
 	moved  atomic.Uint64 // grows with every budget.StallBytes that are sent, or sooner
 
 	// Owned by whoever writes.
-	sock   *socket // one of the kernel's, or else nil
-	slices [][]byte
-	buf    *bufio.Writer // for connections that cannot gather
-	broken bool
+	sock    *socket // one of the kernel's, or else nil
+	slices  [][]byte
+	buf     *bufio.Writer // for connections that cannot gather
+	batched *host.Batched // below buf, or nil
+	broken  bool
 }
 
 func (o *replies) init(nc net.Conn, flying *atomic.Int64) {
@@ -154,7 +156,7 @@ func (o *replies) init(nc net.Conn, flying *atomic.Int64) {
 	if s, ok := nc.(*socket); ok && s.kernel() {
 		o.sock = s
 	} else {
-		o.buf = bufio.NewWriterSize(nc, 64<<10)
+		o.buf, o.batched = bufio.NewWriterSize(nc, 64<<10), host.BatchedBelow(nc)
 	}
 }
 
@@ -281,7 +283,8 @@ func (o *replies) write(list *request) {
 		return
 	}
 	if o.buf != nil {
-		o.broken = o.writeBuffered(list) != nil
+		o.batched.Hold()
+		o.broken = errors.Join(o.writeBuffered(list), o.batched.Flush()) != nil
 		return
 	}
 	size := 0

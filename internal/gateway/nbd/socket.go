@@ -58,6 +58,8 @@ func wayOf(nc net.Conn) *way {
 	switch c := nc.(type) {
 	case *net.UnixConn:
 		w.raw, _ = c.SyscallConn()
+	case *host.Batched:
+		w.raw, _ = c.SyscallConn()
 	case *net.TCPConn:
 		w.raw, _ = c.SyscallConn()
 	}

@@ -1,0 +1,191 @@
+package host
+
+import (
+	"net"
+	"sync"
+	"syscall"
+)
+
+// batchBytes is the most that one system call of a Batched moves.
+const batchBytes = 256 << 10
+
+// TryFlushBytes is how much may be written between Hold and TryFlush, leaving room for TLS's framing.
+const TryFlushBytes = batchBytes - 8<<10
+
+// Batched is a TCP connection below TLS, which by itself makes a system call for each record of
+// 16 KiB. It has buffers only while they hold bytes. One goroutine at a time may read, and one may
+// write. Hold and Flush do nothing on nil.
+type Batched struct {
+	net.Conn
+	tcp *net.TCPConn
+	raw syscall.RawConn
+
+	// Of the reader.
+	in     *Buffer
+	unread []byte // of in
+	stream bool   // the last read left more behind, probably
+
+	mu struct {
+		sync.Mutex // held while writing
+		holding    bool
+		out        *Buffer
+		from, to   int // of out, still to be sent
+	}
+	try func(fd uintptr) bool // writeOnce, made once
+}
+
+// Batch returns a TCP connection as a *Batched, and others as they are.
+func Batch(c net.Conn) net.Conn {
+	tcp, ok := c.(*net.TCPConn)
+	if !ok {
+		return c
+	}
+	raw, err := tcp.SyscallConn()
+	if err != nil {
+		return c
+	}
+	b := &Batched{Conn: c, tcp: tcp, raw: raw}
+	b.try = b.writeOnce
+	return b
+}
+
+// BatchedBelow returns the Batched that a connection writes to, or nil.
+func BatchedBelow(c net.Conn) *Batched {
+	for {
+		switch t := c.(type) {
+		case *Batched:
+			return t
+		case interface{ NetConn() net.Conn }:
+			c = t.NetConn()
+		default:
+			return nil
+		}
+	}
+}
+
+// SyscallConn implements syscall.Conn.
+func (b *Batched) SyscallConn() (syscall.RawConn, error) { return b.raw, nil }
+
+// SetLinger is that of net.TCPConn.
+func (b *Batched) SetLinger(seconds int) error { return b.tcp.SetLinger(seconds) }
+
+// Read reads ahead once a read has filled all of its buffer.
+func (b *Batched) Read(p []byte) (n int, err error) {
+	if len(b.unread) == 0 && b.stream {
+		b.readAhead()
+	}
+	if len(b.unread) == 0 {
+		n, err = b.Conn.Read(p)
+		b.stream = n == len(p)
+		return n, err
+	}
+	n = copy(p, b.unread)
+	if b.unread = b.unread[n:]; len(b.unread) == 0 {
+		b.in.Release()
+		b.in, b.unread = nil, nil
+	}
+	return n, nil
+}
+
+// readAhead takes what the socket has, without waiting. The next plain read gets any error.
+func (b *Batched) readAhead() {
+	buf, n := Alloc(batchBytes), 0
+	_ = b.raw.Read(func(fd uintptr) bool {
+		n = readNow(fd, buf.Bytes())
+		return true
+	})
+	if b.stream = n == batchBytes; n == 0 {
+		buf.Release()
+		return
+	}
+	b.in, b.unread = buf, buf.Bytes()[:n]
+}
+
+// Hold makes writes collect, until Flush or TryFlush.
+func (b *Batched) Hold() {
+	if b != nil {
+		b.mu.Lock()
+		b.mu.holding = true
+		b.mu.Unlock()
+	}
+}
+
+// TryHold is Hold for TryFlush. It reports false if bytes are waiting to be sent.
+func (b *Batched) TryHold() bool {
+	if b == nil || !b.mu.TryLock() {
+		return false
+	}
+	defer b.mu.Unlock()
+	b.mu.holding = b.mu.holding || b.mu.out == nil
+	return b.mu.out == nil
+}
+
+// Write implements net.Conn.
+func (b *Batched) Write(p []byte) (int, error) {
+	m := &b.mu
+	if !m.TryLock() { // it is TLS's notice of closing, and Close must not wait for a blocked Flush
+		return 0, net.ErrClosed
+	}
+	defer m.Unlock()
+	collect := m.holding && len(p) <= batchBytes
+	if !collect || m.to+len(p) > batchBytes {
+		if err := b.flush(); err != nil {
+			return 0, err
+		}
+	}
+	if !collect {
+		return b.Conn.Write(p)
+	}
+	if m.out == nil {
+		m.out = Alloc(batchBytes)
+	}
+	m.to += copy(m.out.Bytes()[m.to:], p)
+	return len(p), nil
+}
+
+// Flush sends what was collected, and ends Hold.
+func (b *Batched) Flush() error {
+	if b == nil {
+		return nil
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.mu.holding = false
+	return b.flush()
+}
+
+func (b *Batched) flush() (err error) {
+	if m := &b.mu; m.out != nil {
+		_, err = b.Conn.Write(m.out.Bytes()[m.from:m.to])
+		b.drop()
+	}
+	return err
+}
+
+func (b *Batched) drop() {
+	b.mu.out.Release()
+	b.mu.out, b.mu.from, b.mu.to = nil, 0, 0
+}
+
+// TryFlush is Flush that does not wait for the peer. After false, Flush has to send the rest, and
+// gets any error.
+func (b *Batched) TryFlush() bool {
+	m := &b.mu
+	m.Lock()
+	defer m.Unlock()
+	if m.holding = false; m.out == nil {
+		return true
+	}
+	noteLoneRequest()
+	if _ = b.raw.Write(b.try); m.from < m.to {
+		return false
+	}
+	b.drop()
+	return true
+}
+
+func (b *Batched) writeOnce(fd uintptr) bool {
+	m := &b.mu
+	m.from += writeNow(fd, m.out.Bytes()[m.from:m.to])
+	return true
+}
