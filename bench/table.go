@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
+	"unicode/utf8"
 )
 
 // goal is a bound of a figure: at least, or at most; 0 is none.
@@ -41,11 +43,12 @@ func middle(v []float64) float64 {
 }
 
 // print writes the medians, and what was worst.
-func (t *table) print(w io.Writer) {
+func (t *table) print(w io.Writer, title string) {
 	if len(t.figures) == 0 {
 		return
 	}
-	fmt.Fprintf(w, "\n%-58s  %11s  %11s  %11s  %9s\n", "versions", "median", "worst", "beside", "goal")
+	const labelWidth = 41 // of 80 columns
+	fmt.Fprintf(w, "\n%-*s %7s %7s %7s %7s\n", labelWidth, title, "median", "worst", "beside", "goal")
 	for _, f := range t.figures {
 		worst, text := "", ""
 		switch {
@@ -58,7 +61,13 @@ func (t *table) print(w io.Writer) {
 		if len(f.beside) > 0 {
 			beside = number(middle(f.beside))
 		}
-		fmt.Fprintf(w, "%-58s  %11s  %11s  %11s  %9s  %s\n", f.what+", "+f.unit, number(middle(f.values)), worst, beside, text, f.verdict())
+		label := f.what + ", " + f.unit
+		if utf8.RuneCountInString(label) > labelWidth {
+			fmt.Fprintln(w, label)
+			label = ""
+		}
+		line := fmt.Sprintf("%-*s %7s %7s %7s %7s %s", labelWidth, label, number(middle(f.values)), worst, beside, text, f.verdict())
+		fmt.Fprintln(w, strings.TrimRight(line, " "))
 	}
 }
 

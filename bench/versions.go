@@ -2,12 +2,9 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"time"
 )
 
@@ -19,11 +16,8 @@ const (
 // versionsBench measures what has to do with versions, streams and reclaim, each
 // beside the bare disk or beside a volume without versions, in one run.
 type versionsBench struct {
-	bin, dir string
-	rounds   int
-	second   time.Duration // of each measurement of speed
-	scale    int64         // sizes are divided by it
-	table    table
+	options
+	table table
 }
 
 // scenario is one part of the benchmark.
@@ -49,45 +43,6 @@ var scenarios = []scenario{
 	{"tree", (*versionsBench).tree},
 	{"memory usual", (*versionsBench).memoryUsual},
 	{"memory tenfold", (*versionsBench).memoryTenfold},
-}
-
-// measureVersions runs the scenarios that only names and prints the table. Data
-// lie in a new directory under dir, or here; at most 36 GiB at once.
-func measureVersions(ctx context.Context, bin, dir string, rounds, seconds int, scale int64, only *regexp.Regexp) (err error) {
-	if !slices.ContainsFunc(scenarios, func(s scenario) bool { return only.MatchString(s.name) }) {
-		return nil
-	}
-	if dir == "" {
-		dir = "."
-	}
-	if bin, err = filepath.Abs(bin); err != nil {
-		return err
-	}
-	if dir, err = os.MkdirTemp(dir, "bench-data-"); err != nil {
-		return fmt.Errorf("make a directory for data: %w", err)
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if dir, err = filepath.Abs(dir); err != nil {
-		return err
-	}
-	b := &versionsBench{bin: bin, dir: dir, rounds: rounds, second: time.Duration(seconds) * time.Second, scale: max(scale, 1)}
-	defer func() { b.table.print(os.Stdout) }() // also of what was measured before an error
-	for _, s := range scenarios {
-		if !only.MatchString(s.name) {
-			continue
-		}
-		start := time.Now()
-		if e := s.run(b, ctx); e != nil { // the others can be measured all the same
-			e = fmt.Errorf("%s: %w", s.name, e)
-			b.tell("%v", e)
-			err = errors.Join(err, e)
-		}
-		b.tell("%s took %s", s.name, time.Since(start).Round(time.Second))
-		if ctx.Err() != nil {
-			break
-		}
-	}
-	return err
 }
 
 func (b *versionsBench) tell(format string, args ...any) {

@@ -1,0 +1,98 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"time"
+)
+
+// fioGrace is how much longer than planned a run of fio may take.
+const fioGrace = 2 * time.Minute
+
+// fioDisk is a file, volume or image as fio reaches it.
+type fioDisk struct {
+	args []string
+	env  []string
+	size int64
+	pids []int // of its servers
+}
+
+func bareFile(path string, size int64, args ...string) fioDisk {
+	return fioDisk{args: append([]string{"--ioengine=libaio", "--direct=1", "--filename=" + path}, args...), size: size}
+}
+
+func nbdDisk(uri string, size int64, pids ...int) fioDisk {
+	return fioDisk{args: []string{"--ioengine=nbd", "--uri=" + uri}, size: size, pids: pids}
+}
+
+// fill writes the whole disk in order. It allows a second for each 10 MiB.
+func (d fioDisk) fill(ctx context.Context) error {
+	if _, err := d.run(ctx, time.Duration(d.size/(10*piece))*time.Second, "--rw=write", "--bs=1m", "--iodepth=8"); err != nil {
+		return fmt.Errorf("fill: %w", err)
+	}
+	return nil
+}
+
+// measure runs a row's job.
+func (d fioDisk) measure(ctx context.Context, row blockRow, during time.Duration) (sample, error) {
+	args := []string{"--rw=" + row.pattern, fmt.Sprint("--bs=", row.blockSize), fmt.Sprint("--iodepth=", row.depth),
+		fmt.Sprintf("--runtime=%dms", during.Milliseconds()), "--randrepeat=0", "--norandommap"}
+	if !row.newSpace { // which ends with the disk, so as not to write anything twice
+		args = append(args, "--time_based")
+	}
+	return d.run(ctx, during, args...)
+}
+
+func (d fioDisk) run(ctx context.Context, planned time.Duration, job ...string) (sample, error) {
+	ctx, cancel := context.WithTimeout(ctx, planned+fioGrace)
+	defer cancel()
+	// With --thread, fio has no child process that would outlive it.
+	common := []string{"--output-format=json+", "--name=job", "--thread", "--lat_percentiles=1", "--clat_percentiles=0",
+		"--disk_util=0", fmt.Sprint("--size=", d.size)}
+	cmd := exec.CommandContext(ctx, "fio", slices.Concat(common, job, d.args)...)
+	cmd.Env = append(os.Environ(), d.env...)
+	before := cpu(d.pids...)
+	out, err := capture(cmd)
+	used := cpu(d.pids...) - before
+	if err != nil {
+		return sample{}, errors.Join(err, ctx.Err())
+	}
+	s, err := parseFio(out)
+	s.cpu = used
+	return s, err
+}
+
+// parseFio reads the report of one job that only reads or only writes.
+func parseFio(out []byte) (sample, error) {
+	var report struct {
+		Jobs []struct {
+			Error       int
+			Read, Write struct {
+				Operations   int64                    `json:"total_ios"`
+				Milliseconds int64                    `json:"runtime"`
+				Latency      struct{ Bins histogram } `json:"lat_ns"`
+			}
+		}
+	}
+	out = out[max(bytes.IndexByte(out, '{'), 0):] // engines print messages before it
+	if err := json.NewDecoder(bytes.NewReader(out)).Decode(&report); err != nil {
+		return sample{}, fmt.Errorf("fio's report: %w", err)
+	}
+	if len(report.Jobs) != 1 || report.Jobs[0].Error != 0 {
+		return sample{}, errors.New("fio's report has no successful job")
+	}
+	job := report.Jobs[0].Read
+	if job.Operations == 0 {
+		job = report.Jobs[0].Write
+	}
+	if job.Operations == 0 || len(job.Latency.Bins) == 0 {
+		return sample{}, errors.New("fio's report has no operations")
+	}
+	return sample{operations: job.Operations, took: time.Duration(max(job.Milliseconds, 1)) * time.Millisecond, latencies: job.Latency.Bins}, nil
+}

@@ -1,0 +1,63 @@
+package main
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// histogram counts operations by their latency.
+type histogram map[time.Duration]int64
+
+// percentile returns the latency that this many thousandths of the operations did not exceed.
+func (h histogram) percentile(thousandths int64) time.Duration {
+	var total, seen int64
+	for _, n := range h {
+		total += n
+	}
+	for _, latency := range slices.Sorted(maps.Keys(h)) {
+		if seen += h[latency]; seen*1000 >= total*thousandths {
+			return latency
+		}
+	}
+	return 0
+}
+
+// sample is one measurement.
+type sample struct {
+	operations int64
+	took       time.Duration
+	cpu        time.Duration // of all servers
+	latencies  histogram
+}
+
+// rate returns operations a second.
+func (s sample) rate() float64 { return float64(s.operations) / s.took.Seconds() }
+
+// cpuEach returns the servers' microseconds of processor for an operation.
+func (s sample) cpuEach() float64 { return micros(s.cpu) / float64(s.operations) }
+
+// summary is the samples of all rounds. Rates and processor time are medians.
+// Percentiles are of all operations, because one round has too few for a p99.9.
+type summary struct {
+	rate, slowest, fastest float64
+	cpu, p50, p99, p999    float64 // microseconds
+}
+
+// summarize needs at least one sample.
+func summarize(samples []sample) summary {
+	var rates, cpus []float64
+	all := histogram{}
+	for _, s := range samples {
+		rates, cpus = append(rates, s.rate()), append(cpus, s.cpuEach())
+		for latency, n := range s.latencies {
+			all[latency] += n
+		}
+	}
+	return summary{
+		rate: middle(rates), slowest: slices.Min(rates), fastest: slices.Max(rates), cpu: middle(cpus),
+		p50: micros(all.percentile(500)), p99: micros(all.percentile(990)), p999: micros(all.percentile(999)),
+	}
+}
+
+func micros(d time.Duration) float64 { return float64(d) / 1e3 }
