@@ -2,167 +2,60 @@ package main
 
 import (
 	"context"
-	"errors"
-	"fmt"
+	"net"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
-// blockRow is one job of fio, and what three servers should reach with it.
-type blockRow struct {
-	name      string
-	pattern   string // fio's --rw
-	blockSize int64
-	depth     int
-	newSpace  bool // neither the volume nor the disk space under it was written before
-	goals     []blockGoal
-}
-
-var blockRows = []blockRow{
-	{name: "4K randwrite QD1", pattern: "randwrite", blockSize: page, depth: 1, goals: []blockGoal{
+var blockRows = []workload{
+	{name: "4K randwrite QD1", pattern: "randwrite", blockSize: page, depth: 1, goals: []rowGoal{
 		rateGoal("floor", 0.75),
 		{"CPU, of floor", "floor", goal{most: 2}, func(s, floor summary) float64 { return s.cpu / floor.cpu }},
 		{"p99.9, of floor", "floor", goal{most: 3}, func(s, floor summary) float64 { return s.p999 / floor.p999 }},
 	}},
-	{name: "4K randwrite QD32", pattern: "randwrite", blockSize: page, depth: 32, goals: []blockGoal{rateGoal("floor", 0.75)}},
-	{name: "4K randread QD1", pattern: "randread", blockSize: page, depth: 1, goals: []blockGoal{rateGoal("bare", 0.5)}},
-	{name: "4K randread QD32", pattern: "randread", blockSize: page, depth: 32, goals: []blockGoal{rateGoal("bare", 0.6)}},
+	{name: "4K randwrite QD32", pattern: "randwrite", blockSize: page, depth: 32, goals: []rowGoal{rateGoal("floor", 0.75)}},
+	{name: "4K randread QD1", pattern: "randread", blockSize: page, depth: 1, brief: true, goals: []rowGoal{rateGoal("bare", 0.5)}},
+	{name: "4K randread QD32", pattern: "randread", blockSize: page, depth: 32, brief: true, goals: []rowGoal{rateGoal("bare", 0.6)}},
 	{name: "1M seqwrite QD8", pattern: "write", blockSize: piece, depth: 8, goals: streamGoals},
 	{name: "1M newwrite QD8", pattern: "write", blockSize: piece, depth: 8, newSpace: true, goals: streamGoals},
-	{name: "1M seqread QD8", pattern: "read", blockSize: piece, depth: 8, goals: []blockGoal{rateGoal("bare", 0.95)}},
+	{name: "1M seqread QD8", pattern: "read", blockSize: piece, depth: 8, goals: []rowGoal{rateGoal("bare", 0.95)}},
 }
 
 // streamGoals allow for three replicas on one disk.
-var streamGoals = []blockGoal{
+var streamGoals = []rowGoal{
 	{"rate, of a third of bare-flush", "bare-flush", goal{least: 0.85}, func(s, bare summary) float64 { return 3 * s.rate / bare.rate }},
 	{"p99, ms", "", goal{most: 100}, func(s, _ summary) float64 { return s.p99 / 1e3 }},
 }
 
-func (r blockRow) writes() bool { return strings.HasSuffix(r.pattern, "write") }
-func (r blockRow) random() bool { return strings.HasPrefix(r.pattern, "rand") }
+// block measures volumes with fio, beside the floor, the bare disk, qemu-nbd and Ceph.
+func (b *versionsBench) block(ctx context.Context) error {
+	if err := installed("fio"); err != nil {
+		return err
+	}
+	r := b.newComparison("block", blockRows)
+	return r.measureAll(ctx, r.blockTargets())
+}
+
+func (r workload) random() bool { return strings.HasPrefix(r.pattern, "rand") }
 
 // overwritesInOrder reports whether the row streams into space that was written before.
-func (r blockRow) overwritesInOrder() bool { return r.pattern == "write" && !r.newSpace }
+func (r workload) overwritesInOrder() bool { return r.pattern == "write" && !r.newSpace }
 
 // volume names the volume that a row works on. Sequential jobs have their own, because
 // random writes scatter a volume, and reading it in order is then no sequential read.
-func (r blockRow) volume() string {
+func (r workload) volume() string {
 	if r.random() {
 		return "random"
 	}
 	return "sequential"
 }
 
-// measureFunc measures a row once.
-type measureFunc func(ctx context.Context, row blockRow, during time.Duration) (sample, error)
-
-// blockTarget is a line of each row that it takes.
-type blockTarget struct {
-	name    string
-	takes   func(blockRow) bool // nil: all
-	space   int64               // on the disk, about
-	start   func(context.Context) (measureFunc, error)
-	measure measureFunc // what start returned
-	atoll   bool
-}
-
-// blockRun is one table of rows and targets.
-type blockRun struct {
-	*versionsBench
-	cleanups
-	rows      []blockRow
-	chosen    []blockTarget
-	pids      []int                          // of all servers that stay for the whole run
-	results   map[string]map[string][]sample // by row and target
-	profiling bool                           // the round is not measured
-}
-
-// block measures volumes with fio, beside the floor, the bare disk, qemu-nbd and Ceph.
-func (b *versionsBench) block(ctx context.Context) error {
-	r := b.newBlockRun("block", blockRows)
-	return r.measureAll(ctx, r.blockTargets())
-}
-
-func (b *versionsBench) newBlockRun(scenario string, rows []blockRow) *blockRun {
-	rows = slices.DeleteFunc(slices.Clone(rows), func(row blockRow) bool { return !b.only.MatchString(scenario + " " + row.name) })
-	r := &blockRun{versionsBench: b, rows: rows, results: map[string]map[string][]sample{}}
-	for _, row := range rows {
-		r.results[row.name] = map[string][]sample{}
-	}
-	return r
-}
-
-// measureAll starts the targets that the flags choose, measures them and prints the table.
-func (r *blockRun) measureAll(ctx context.Context, targets []blockTarget) (err error) {
-	defer r.cleanups.run(&err)
-	if err := r.startTargets(ctx, targets); err != nil {
-		return err
-	}
-	defer r.report(os.Stdout) // also of what was measured before an error
-	for round := range r.rounds {
-		if err := r.round(ctx, round); err != nil {
-			return err
-		}
-	}
-	if r.profiles == "" {
-		return nil
-	}
-	r.profiling = true
-	return r.round(ctx, r.rounds)
-}
-
-func (r *blockRun) startTargets(ctx context.Context, targets []blockTarget) error {
-	if err := installed("fio"); err != nil {
-		return err
-	}
-	targets = slices.DeleteFunc(targets, func(t blockTarget) bool {
-		return !r.targets.MatchString(t.name) || t.takes != nil && !slices.ContainsFunc(r.rows, t.takes)
-	})
-	if len(targets) == 0 {
-		return fmt.Errorf("-targets %s matches no target of these rows; see -help", r.targets)
-	}
-	if err := r.checkSpace(targets); err != nil {
-		return err
-	}
-	for _, t := range targets {
-		r.tell("prepare %s", t.name)
-		var err error
-		switch t.measure, err = t.start(ctx); {
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case errors.Is(err, errSkipped):
-			fmt.Printf("%s is %v\n", t.name, err)
-		case err != nil:
-			return fmt.Errorf("prepare %s: %w", t.name, err)
-		default:
-			r.chosen = append(r.chosen, t)
-		}
-	}
-	unix.Sync()
-	return r.awaitIdle(ctx, 10*time.Second)
-}
-
-func (r *blockRun) checkSpace(targets []blockTarget) error {
-	var needed int64
-	for _, t := range targets {
-		needed += t.space
-	}
-	var stat unix.Statfs_t
-	if err := unix.Statfs(r.dir, &stat); err != nil {
-		return fmt.Errorf("free space of %s: %w", r.dir, err)
-	}
-	if free := int64(stat.Bavail) * int64(stat.Bsize); free < needed {
-		return fmt.Errorf("%d GiB are free and about %d are needed; choose fewer -targets or a smaller -size", free/gib, needed/gib+1)
-	}
-	return nil
-}
-
 // volumes lists the filled volumes that the rows need.
-func (r *blockRun) volumes() (names []string) {
+func (r *comparison) volumes() (names []string) {
 	for _, row := range r.rows {
 		if !row.newSpace && !slices.Contains(names, row.volume()) {
 			names = append(names, row.volume())
@@ -171,41 +64,74 @@ func (r *blockRun) volumes() (names []string) {
 	return names
 }
 
-// round measures every row on every target. Each round begins with another target.
-func (r *blockRun) round(ctx context.Context, round int) error {
-	for _, row := range r.rows {
-		for i := range r.chosen {
-			t := r.chosen[(i+round)%len(r.chosen)]
-			if t.takes != nil && !t.takes(row) || r.profiling && !t.atoll {
-				continue
-			}
-			if err := r.awaitIdle(ctx, 2*time.Second); err != nil {
-				return err
-			}
-			s, err := t.measure(ctx, row, r.second)
-			if err != nil {
-				return fmt.Errorf("%s on %s: %w", row.name, t.name, err)
-			}
-			if r.profiling {
-				r.tell("profile  %-18s %s", row.name, t.name)
-				continue
-			}
-			r.tell("round %d  %-18s %-16s %7s %s", round+1, row.name, t.name, number(row.display(s.rate())), row.unit())
-			r.results[row.name][t.name] = append(r.results[row.name][t.name], s)
+// blockTargets lists the targets of the block table, in its order.
+func (r *comparison) blockTargets() []target {
+	var all []target
+	filled := func(row workload) bool { return !row.newSpace }
+	for _, v := range r.binaries() {
+		three, one := r.volumeSetup(v.layout(3), "writethrough"), r.volumeSetup(v.layout(1), "writethrough")
+		gateway := three.target("gateway"+v.suffix, 1)
+		gateway.takes = filled
+		all = append(all, three.target("three"+v.suffix, 0), gateway, one.target("one"+v.suffix, 0))
+		if r.targets.String() != "" && r.targets.MatchString("writeback") { // its writes are not durable
+			all = append(all, r.volumeSetup(v.layout(1), "writeback").target("writeback"+v.suffix, 0))
 		}
 	}
-	return nil
+	return append(all,
+		target{name: "floor", start: r.startFloor, space: 3 * floorFileSize,
+			takes: func(row workload) bool { return row.pattern == "randwrite" }},
+		target{name: "bare", start: r.startBare("--sync=dsync"), space: r.size, takes: filled},
+		// One flush for a whole stream is the most that the disk can make durable.
+		target{name: "bare-flush", start: r.startBare("--end_fsync=1"),
+			takes: func(row workload) bool { return row.pattern == "write" }},
+		target{name: "bare-new", start: r.startBareNew, space: r.size,
+			takes: func(row workload) bool { return row.newSpace }},
+		target{name: "qemu-nbd", start: r.startQemu, takes: filled},
+		target{name: "ceph", start: r.startCeph, space: 3 * cephDiskSize(r.size*int64(len(r.volumes()))), takes: filled})
 }
 
-// awaitIdle waits, up to a limit, until the servers together use under a tenth of a core,
-// so that what one target has left to do does not slow the next.
-func (r *blockRun) awaitIdle(ctx context.Context, limit time.Duration) error {
-	const interval = 30 * time.Millisecond
-	for start := time.Now(); time.Since(start) < limit; {
-		before := cpu(r.pids...)
-		if err := sleep(ctx, interval); err != nil || cpu(r.pids...)-before < interval/10 {
+// filledFile returns the path of the file that the bare disk and qemu-nbd share.
+func (r *comparison) filledFile(ctx context.Context) (string, error) {
+	path := filepath.Join(r.dir, "bare")
+	if _, err := os.Stat(path); err == nil {
+		return path, nil
+	}
+	r.add(func() error { return os.RemoveAll(path) })
+	return path, bareFile(path, r.size, "--end_fsync=1").fill(ctx)
+}
+
+func (r *comparison) startBare(durability string) func(context.Context) (measureFunc, error) {
+	return func(ctx context.Context) (measureFunc, error) {
+		path, err := r.filledFile(ctx)
+		return bareFile(path, r.size, durability).measure, err
+	}
+}
+
+// startBareNew writes a new file each time, allocated in advance and flushed at the end.
+func (r *comparison) startBareNew(context.Context) (measureFunc, error) {
+	return bareFile(filepath.Join(r.dir, "bare-new"), r.size, "--end_fsync=1", "--unlink=1").measure, nil
+}
+
+func (r *comparison) startQemu(ctx context.Context) (measureFunc, error) {
+	if err := installed("qemu-nbd"); err != nil {
+		return nil, err
+	}
+	path, err := r.filledFile(ctx)
+	if err != nil {
+		return nil, err
+	}
+	socket := filepath.Join(r.dir, "qemu.sock")
+	cmd := exec.Command("qemu-nbd", "--cache=directsync", "--aio=native", "--format=raw", "--persistent", "--socket="+socket, path)
+	pid, err := r.daemon(cmd)
+	if err != nil {
+		return nil, err
+	}
+	err = retry(ctx, time.Minute, func(context.Context) error {
+		conn, err := net.Dial("unix", socket)
+		if err != nil {
 			return err
 		}
-	}
-	return nil
+		return conn.Close()
+	})
+	return nbdDisk("nbd+unix:///?socket="+socket, r.size, pid).measure, err
 }

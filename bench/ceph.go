@@ -59,7 +59,7 @@ type cephCluster struct {
 func cephDiskSize(images int64) int64 { return images + images/8 + gib }
 
 // startCeph starts a cluster with filled images. If that fails, the others are measured without it.
-func (r *blockRun) startCeph(ctx context.Context) (measureFunc, error) {
+func (r *comparison) startCeph(ctx context.Context) (measureFunc, error) {
 	if err := installed("ceph", "ceph-mon", "ceph-osd", "monmaptool", "rbd"); err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (r *blockRun) startCeph(ctx context.Context) (measureFunc, error) {
 		return nil, fmt.Errorf("%w: %w", errSkipped, err)
 	}
 	r.cleanups, r.pids = append(r.cleanups, c.cleanups...), append(r.pids, c.pids...)
-	return func(ctx context.Context, row blockRow, during time.Duration) (sample, error) {
+	return func(ctx context.Context, row workload, during time.Duration) (sample, error) {
 		return c.image(row.volume(), r.size).measure(ctx, row, during)
 	}, nil
 }

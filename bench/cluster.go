@@ -27,6 +27,7 @@ import (
 // under test.
 type cluster struct {
 	bin, dir string
+	host     *namespace // nil: loopback
 	port     int
 	args     []string
 	cmd      *exec.Cmd
@@ -40,23 +41,31 @@ func newCluster(ctx context.Context, bin, dir string, args ...string) (*cluster,
 		return nil, err
 	}
 	c := &cluster{bin: bin, dir: dir, port: port, args: args}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make %s: %w", dir, err)
-	}
-	if c.client, err = api.NewClient(c.api(), api.Credential{}, nil); err != nil {
+	if err := c.first(ctx); err != nil {
 		return nil, err
-	}
-	if err := c.start(ctx); err != nil {
-		return nil, errors.Join(err, c.remove())
 	}
 	return c, nil
 }
 
-// freePorts finds a port behind which two more are free as well.
+// first starts the server for the first time, and leaves nothing if that fails.
+func (c *cluster) first(ctx context.Context) (err error) {
+	if err := os.MkdirAll(c.dir, 0o700); err != nil {
+		return fmt.Errorf("make %s: %w", c.dir, err)
+	}
+	if c.client, err = api.NewClient(c.api(), api.Credential{}, nil); err != nil {
+		return err
+	}
+	if err := c.start(ctx); err != nil {
+		return errors.Join(err, c.kill(), c.remove())
+	}
+	return nil
+}
+
+// freePorts finds ten free ports in a row, and returns the first.
 func freePorts() (int, error) {
 	for port := 17600; port < 18600; port += 10 {
 		free := true
-		for i := range 3 {
+		for i := range 10 {
 			l, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(port+i))
 			if err != nil {
 				free = false
@@ -68,19 +77,37 @@ func freePorts() (int, error) {
 			return port, nil
 		}
 	}
-	return 0, errors.New("no three free ports from 17600 on")
+	return 0, errors.New("no ten free ports from 17600 on")
 }
 
 // start runs the server until stop and waits until it answers.
 func (c *cluster) start(ctx context.Context) error {
 	args := append([]string{"server", "--data", c.dir, "--nbd", "none", "--log-level", "error",
-		"--listen", "127.0.0.1:" + strconv.Itoa(c.port)}, c.args...)
-	c.cmd = exec.Command(c.bin, args...)
-	c.cmd.Stderr = os.Stderr
-	if err := c.cmd.Start(); err != nil {
+		"--listen", c.address()}, c.args...)
+	cmd := exec.Command(c.bin, args...)
+	cmd.Stderr = os.Stderr
+	if err := c.host.within(cmd.Start); err != nil {
 		return fmt.Errorf("start %s: %w", c.bin, err)
 	}
-	return await(ctx, fmt.Sprintf("http://127.0.0.1:%d/healthz", c.port))
+	c.cmd = cmd
+	starting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	return retry(starting, time.Minute, func(ctx context.Context) error {
+		var ended unix.Siginfo
+		if unix.Waitid(unix.P_PID, cmd.Process.Pid, &ended, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil) == nil && ended.Signo != 0 {
+			cancel()
+			return fmt.Errorf("%s ended at its start", c.bin)
+		}
+		resp, err := c.client.Get(ctx, "/healthz")
+		if err != nil {
+			return fmt.Errorf("wait for the server: %w", err)
+		}
+		defer resp.Body.Close()
+		if resp.StatusCode != http.StatusOK {
+			return fmt.Errorf("wait for the server: %s", resp.Status)
+		}
+		return nil
+	})
 }
 
 // stop ends the server in order.
@@ -181,22 +208,6 @@ func sleep(ctx context.Context, d time.Duration) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-}
-
-// await waits for an HTTP 200.
-func await(ctx context.Context, url string) error {
-	deadline := time.Now().Add(20 * time.Second)
-	for time.Now().Before(deadline) && ctx.Err() == nil {
-		if resp, err := http.Get(url); err == nil {
-			_, _ = io.Copy(io.Discard, resp.Body)
-			_ = resp.Body.Close()
-			if resp.StatusCode == http.StatusOK {
-				return nil
-			}
-		}
-		<-time.After(20 * time.Millisecond)
-	}
-	return fmt.Errorf("%s does not answer", url)
 }
 
 // gauge returns the value of a metric, 0 if there is none of that name.

@@ -24,15 +24,23 @@ type deployment struct {
 	servers []*cluster
 }
 
-// deploy starts one or three servers with a directory of their own. Unless args say
-// otherwise, they have no port for Redis.
-func (b *versionsBench) deploy(ctx context.Context, bin string, servers int, args ...string) (_ *deployment, err error) {
+// layout says how to start a deployment.
+type layout struct {
+	bin     string
+	servers int // 1 or 3
+	args    []string
+	redis   bool         // each server has a port for it
+	hosts   []*namespace // one for each server; nil: all are on loopback
+}
+
+// deploy starts servers with a directory of their own.
+func (b *versionsBench) deploy(ctx context.Context, l layout) (_ *deployment, err error) {
 	d := &deployment{}
 	if d.dir, err = os.MkdirTemp(b.dir, ""); err != nil {
 		return nil, err
 	}
-	for i := 0; i < servers && err == nil; i++ {
-		err = d.addServer(ctx, bin, servers > 1, args)
+	for i := 0; i < l.servers && err == nil; i++ {
+		err = d.addServer(ctx, l)
 	}
 	if err == nil {
 		err = retry(ctx, time.Minute, d.ready)
@@ -43,11 +51,23 @@ func (b *versionsBench) deploy(ctx context.Context, bin string, servers int, arg
 	return d, nil
 }
 
-func (d *deployment) addServer(ctx context.Context, bin string, oneDisk bool, extra []string) error {
+func (d *deployment) addServer(ctx context.Context, l layout) error {
 	name := serverName(len(d.servers))
 	dir := filepath.Join(d.dir, name)
-	args := []string{"--host", name, "--redis", "none"}
-	if oneDisk {
+	port, err := freePorts()
+	if err != nil {
+		return err
+	}
+	s := &cluster{bin: l.bin, dir: dir, port: port}
+	if l.hosts != nil {
+		s.host = l.hosts[len(d.servers)]
+	}
+	redis := "none"
+	if l.redis {
+		redis = fmt.Sprint("127.0.0.1:", s.redisPort())
+	}
+	args := []string{"--host", name, "--redis", redis}
+	if l.servers > 1 {
 		args = append(args, "--disk", filepath.Join(dir, "disk"))
 	}
 	if len(d.servers) > 0 {
@@ -57,12 +77,15 @@ func (d *deployment) addServer(ctx context.Context, bin string, oneDisk bool, ex
 		}
 		args = append(args, "--roles", "controller,node,gateway", "--join", d.primary().address(), "--token", token.Msg.Token)
 	}
-	s, err := newCluster(ctx, bin, dir, append(args, extra...)...)
-	if err == nil {
-		d.servers = append(d.servers, s)
+	s.args = append(args, l.args...)
+	if err := s.first(ctx); err != nil {
+		return err
 	}
-	return err
+	d.servers = append(d.servers, s)
+	return nil
 }
+
+func (c *cluster) redisPort() int { return c.port + 5 }
 
 func serverName(i int) string { return fmt.Sprint("server", i+1) }
 
@@ -136,7 +159,7 @@ func (d *deployment) awaitSpares(ctx context.Context, each int, limit time.Durat
 	return retry(ctx, limit, func(ctx context.Context) error {
 		var sum float64
 		for _, s := range d.servers {
-			n, err := s.gauge(ctx, "atoll_node_spare_slots")
+			n, err := gauge(ctx, "http://"+s.address()+"/metrics", "atoll_node_spare_slots")
 			if err != nil {
 				return err
 			}
@@ -147,11 +170,6 @@ func (d *deployment) awaitSpares(ctx context.Context, each int, limit time.Durat
 		}
 		return nil
 	})
-}
-
-// gauge returns the value of one of the server's metrics.
-func (c *cluster) gauge(ctx context.Context, name string) (float64, error) {
-	return gauge(ctx, "http://"+c.address()+"/metrics", name)
 }
 
 // profileTime is the length of a CPU profile.

@@ -17,7 +17,7 @@ const fioGrace = 2 * time.Minute
 
 // fioDisk is a file, volume or image as fio reaches it.
 type fioDisk struct {
-	args []string
+	args []string // of the first job; others may follow, each from its --name on
 	env  []string
 	size int64
 	pids []int // of its servers
@@ -31,16 +31,19 @@ func nbdDisk(uri string, size int64, pids ...int) fioDisk {
 	return fioDisk{args: []string{"--ioengine=nbd", "--uri=" + uri}, size: size, pids: pids}
 }
 
-// fill writes the whole disk in order. It allows a second for each 10 MiB.
+// fillTime allows a second for each 10 MiB.
+func (d fioDisk) fillTime() time.Duration { return time.Duration(d.size/(10*piece)) * time.Second }
+
+// fill writes the whole disk in order.
 func (d fioDisk) fill(ctx context.Context) error {
-	if _, err := d.run(ctx, time.Duration(d.size/(10*piece))*time.Second, "--rw=write", "--bs=1m", "--iodepth=8"); err != nil {
+	if _, err := d.run(ctx, d.fillTime(), "--rw=write", "--bs=1m", "--iodepth=8"); err != nil {
 		return fmt.Errorf("fill: %w", err)
 	}
 	return nil
 }
 
 // measure runs a row's job.
-func (d fioDisk) measure(ctx context.Context, row blockRow, during time.Duration) (sample, error) {
+func (d fioDisk) measure(ctx context.Context, row workload, during time.Duration) (sample, error) {
 	args := []string{"--rw=" + row.pattern, fmt.Sprint("--bs=", row.blockSize), fmt.Sprint("--iodepth=", row.depth),
 		fmt.Sprintf("--runtime=%dms", during.Milliseconds()), "--randrepeat=0", "--norandommap"}
 	if !row.newSpace { // which ends with the disk, so as not to write anything twice
@@ -53,9 +56,9 @@ func (d fioDisk) run(ctx context.Context, planned time.Duration, job ...string) 
 	ctx, cancel := context.WithTimeout(ctx, planned+fioGrace)
 	defer cancel()
 	// With --thread, fio has no child process that would outlive it.
-	common := []string{"--output-format=json+", "--name=job", "--thread", "--lat_percentiles=1", "--clat_percentiles=0",
-		"--disk_util=0", fmt.Sprint("--size=", d.size)}
-	cmd := exec.CommandContext(ctx, "fio", slices.Concat(common, job, d.args)...)
+	common := []string{"--output-format=json+", "--thread", "--group_reporting", "--lat_percentiles=1", "--clat_percentiles=0",
+		"--disk_util=0", "--clocksource=clock_gettime", fmt.Sprint("--size=", d.size)}
+	cmd := exec.CommandContext(ctx, "fio", slices.Concat(common, job, []string{"--name=job"}, d.args)...)
 	cmd.Env = append(os.Environ(), d.env...)
 	before := cpu(d.pids...)
 	out, err := capture(cmd)
@@ -68,7 +71,7 @@ func (d fioDisk) run(ctx context.Context, planned time.Duration, job ...string) 
 	return s, err
 }
 
-// parseFio reads the report of one job that only reads or only writes.
+// parseFio reads the report of the first group of jobs, which only read or only write.
 func parseFio(out []byte) (sample, error) {
 	var report struct {
 		Jobs []struct {
@@ -84,7 +87,7 @@ func parseFio(out []byte) (sample, error) {
 	if err := json.NewDecoder(bytes.NewReader(out)).Decode(&report); err != nil {
 		return sample{}, fmt.Errorf("fio's report: %w", err)
 	}
-	if len(report.Jobs) != 1 || report.Jobs[0].Error != 0 {
+	if len(report.Jobs) == 0 || report.Jobs[0].Error != 0 {
 		return sample{}, errors.New("fio's report has no successful job")
 	}
 	job := report.Jobs[0].Read

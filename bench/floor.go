@@ -19,7 +19,7 @@ var floorSource string
 const floorFileSize = 64 << 20
 
 // startFloor builds floor/floor.c and prewrites its files.
-func (r *blockRun) startFloor(ctx context.Context) (measureFunc, error) {
+func (r *comparison) startFloor(ctx context.Context) (measureFunc, error) {
 	if err := installed("cc"); err != nil {
 		return nil, err
 	}
@@ -36,7 +36,7 @@ func (r *blockRun) startFloor(ctx context.Context) (measureFunc, error) {
 			return nil, err
 		}
 	}
-	return func(ctx context.Context, row blockRow, during time.Duration) (sample, error) {
+	return func(ctx context.Context, row workload, during time.Duration) (sample, error) {
 		args := append([]string{strconv.Itoa(row.depth), strconv.FormatInt(during.Milliseconds(), 10)}, files...)
 		out, err := capture(exec.CommandContext(ctx, program, args...))
 		if err != nil {

@@ -34,8 +34,8 @@ type options struct {
 	serverMemory string
 	rounds       int
 	second       time.Duration // of each measurement of speed
-	size         int64         // of a volume of the block table
-	scale        int64         // the other scenarios' sizes are divided by it
+	size         int64         // of a volume or large file on three servers
+	scale        int64         // other sizes are divided by it
 	only         *regexp.Regexp
 	targets      *regexp.Regexp
 }
@@ -45,13 +45,18 @@ type part struct {
 	scenario
 	rounds int
 	second time.Duration
-	rows   []blockRow // that -only can choose among
+	rows   []workload // that -only can choose among
 }
 
 // parts lists all scenarios, those on three servers first.
 func parts() []part {
 	all := []part{
 		{scenario{"block", (*versionsBench).block}, 5, time.Second, blockRows},
+		{scenario{"database", (*versionsBench).database}, 5, time.Second, databaseRows},
+		{scenario{"mount", (*versionsBench).mount}, 5, time.Second, mountRows},
+		{scenario{"filled", (*versionsBench).filled}, 5, 3 * time.Second, filledRows},
+		{scenario{"delay", (*versionsBench).delay}, 5, time.Second, delayRows(nil)},
+		{scenario{"crowd", (*versionsBench).crowd}, 5, 2 * time.Second, crowdRows},
 	}
 	for _, s := range scenarios {
 		all = append(all, part{s, 3, 5 * time.Second, nil})
@@ -98,12 +103,12 @@ func main() {
 func parseFlags() (o options, list bool, err error) {
 	flag.BoolVar(&list, "list", false, "print the names that -only chooses from")
 	only := flag.String("only", "", "regular expression: scenarios and rows to run")
-	targets := flag.String("targets", "", "regular expression: targets of the block table: three, gateway, one,\nfloor, bare, bare-flush, bare-new, qemu-nbd, ceph; only if named: writeback")
+	targets := flag.String("targets", "", "regular expression: targets of the scenarios on three servers: three, gateway,\none, floor, bare, qemu-nbd, ceph, redis; only if named: writeback")
 	flag.IntVar(&o.rounds, "rounds", 0, "rounds; medians are reported (default 5 on three servers, otherwise 3)")
 	seconds := flag.Float64("seconds", 0, "seconds for each measurement (default 1 to 5, by scenario)")
-	size := flag.String("size", "1G", "size of a volume of the block table")
-	flag.Int64Var(&o.scale, "scale", 1, "divide the sizes of the other scenarios")
-	flag.StringVar(&o.serverMemory, "memory", "320M", "memory of a server of the block table; little, so that reads reach the disk")
+	size := flag.String("size", "1G", "size of a volume or large file on three servers")
+	flag.Int64Var(&o.scale, "scale", 1, "divide all other sizes and counts")
+	flag.StringVar(&o.serverMemory, "memory", "320M", "memory of a server in block, mount, filled and delay;\nlittle, so that reads reach the disk")
 	flag.StringVar(&o.dir, "dir", ".", "directory on the disk to measure; the data go into a new one in it")
 	flag.StringVar(&o.bin, "atoll", "bin/atoll", "the binary to measure")
 	flag.StringVar(&o.before, "before", "", "a second binary, for targets named three-before and so on")
@@ -158,7 +163,9 @@ func run(ctx context.Context, o options) (err error) {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if failure != nil { // the others can be measured all the same
+		if errors.Is(failure, errSkipped) {
+			fmt.Printf("%s is %v\n", p.name, failure)
+		} else if failure != nil { // the others can be measured all the same
 			failure = fmt.Errorf("%s: %w", p.name, failure)
 			b.tell("%v", failure)
 			err = errors.Join(err, failure)

@@ -249,7 +249,7 @@ func (r *pauseRun) failOver(ctx context.Context) error {
 	return nil
 }
 
-func (c *cluster) address() string { return "127.0.0.1:" + strconv.Itoa(c.port) }
+func (c *cluster) address() string { return c.host.ip() + ":" + strconv.Itoa(c.port) }
 
 // kill ends the server as a crash would.
 func (c *cluster) kill() error {

@@ -70,7 +70,7 @@ func retry(ctx context.Context, limit time.Duration, try func(context.Context) e
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for {
-		if err := try(ctx); err == nil || sleep(ctx, 50*time.Millisecond) != nil {
+		if err := try(ctx); err == nil || sleep(ctx, 20*time.Millisecond) != nil {
 			return err
 		}
 	}

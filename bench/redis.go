@@ -91,22 +91,30 @@ func (s redisServer) run(ctx context.Context, test string, keys, pipeline int, d
 	n := int64(2000 * pipeline)
 	for range 2 {
 		before := cpu(s.pid)
-		out, err := exec.CommandContext(ctx, "redis-benchmark", "-p", strconv.Itoa(s.port), "-c", "50", "-d", "64", "-r", strconv.Itoa(keys),
-			"-n", strconv.FormatInt(n, 10), "-P", strconv.Itoa(pipeline), "-t", test, "--csv").Output()
-		if err != nil {
-			return 0, 0, fmt.Errorf("redis-benchmark %s: %w", test, err)
-		}
-		rows, err := csv.NewReader(strings.NewReader(string(out))).ReadAll()
-		if err != nil || len(rows) != 2 || len(rows[1]) < 2 {
-			return 0, 0, fmt.Errorf("redis-benchmark %s answered %q", test, out)
-		}
-		if rate, err = strconv.ParseFloat(rows[1][1], 64); err != nil {
-			return 0, 0, fmt.Errorf("redis-benchmark %s: %w", test, err)
+		if rate, err = redisBenchmark(ctx, s.port, test, keys, pipeline, n); err != nil {
+			return 0, 0, err
 		}
 		used = (cpu(s.pid) - before).Seconds() * 1e6 / float64(n)
 		n = max(n, int64(rate*during.Seconds()))
 	}
 	return rate, used, nil
+}
+
+// redisBenchmark runs n requests of a test, and returns how many were answered in a second.
+func redisBenchmark(ctx context.Context, port int, test string, keys, pipeline int, n int64) (rate float64, err error) {
+	out, err := exec.CommandContext(ctx, "redis-benchmark", "-p", strconv.Itoa(port), "-c", "50", "-d", "64", "-r", strconv.Itoa(keys),
+		"-n", strconv.FormatInt(n, 10), "-P", strconv.Itoa(pipeline), "-t", test, "--csv").Output()
+	if err != nil {
+		return 0, fmt.Errorf("redis-benchmark %s: %w", test, err)
+	}
+	rows, err := csv.NewReader(strings.NewReader(string(out))).ReadAll()
+	if err != nil || len(rows) != 2 || len(rows[1]) < 2 {
+		return 0, fmt.Errorf("redis-benchmark %s answered %q", test, out)
+	}
+	if rate, err = strconv.ParseFloat(rows[1][1], 64); err != nil {
+		return 0, fmt.Errorf("redis-benchmark %s: %w", test, err)
+	}
+	return rate, nil
 }
 
 // startRedis starts a Redis whose answers are durable, and returns what ends it.

@@ -6,36 +6,37 @@ import (
 	"strings"
 )
 
-// blockGoal is a figure of Atoll's, mostly a ratio to another target's, and its bound.
-type blockGoal struct {
+// rowGoal is a figure of Atoll's, mostly a ratio to another target's, and its bound.
+type rowGoal struct {
 	what   string
-	beside string // the other target, if any
+	beside string // the other target, if any; one that begins with "-" is appended to the own name
 	bound  goal
 	value  func(atoll, other summary) float64
 }
 
-func rateGoal(beside string, least float64) blockGoal {
-	return blockGoal{"rate, of " + beside, beside, goal{least: least}, func(s, other summary) float64 { return s.rate / other.rate }}
+func rateGoal(beside string, least float64) rowGoal {
+	return rowGoal{"rate, of " + strings.TrimPrefix(beside, "-"), beside, goal{least: least}, func(s, other summary) float64 { return s.rate / other.rate }}
 }
 
-func (r blockRow) unit() string {
-	if r.blockSize == piece {
+func (r workload) unit() string {
+	if r.blockSize == piece && !r.neighbour {
 		return "MiB/s"
 	}
 	return "k/s"
 }
 
 // display converts operations a second to the row's unit.
-func (r blockRow) display(rate float64) float64 {
-	if r.blockSize == piece {
+func (r workload) display(rate float64) float64 {
+	if r.blockSize == piece && !r.neighbour {
 		return rate
 	}
 	return rate / 1e3
 }
 
 // report prints each row's targets, and then its goals.
-func (r *blockRun) report(w io.Writer) {
-	const line = "%-19s %7s %13s %8s %8s %9s %8s\n"
+func (r *comparison) report(w io.Writer) {
+	const line = "%-24s %6s %11s %8s %8s %9s %7s\n"
+	fmt.Fprintf(w, "\n== %s: %d rounds ==\n", r.scenario, r.rounds)
 	for _, row := range r.rows {
 		if len(r.results[row.name]) == 0 {
 			continue
@@ -47,29 +48,30 @@ func (r *blockRun) report(w io.Writer) {
 			if len(samples) == 0 {
 				continue
 			}
-			s, used := summarize(samples), "-"
+			s := summarize(samples)
 			summaries[t.name] = s
-			if s.cpu > 0 {
-				used = number(s.cpu)
-			}
 			fmt.Fprintf(w, line, "  "+t.name, number(row.display(s.rate)), number(row.display(s.slowest))+"–"+number(row.display(s.fastest)),
-				number(s.p50), number(s.p99), number(s.p999), used)
+				known(s.p50), known(s.p99), known(s.p999), known(s.cpu))
 		}
 		r.reportGoals(w, row, summaries)
 	}
 }
 
 // reportGoals prints the goals' figures for each of Atoll's targets. The goals bind only "three".
-func (r *blockRun) reportGoals(w io.Writer, row blockRow, summaries map[string]summary) {
-	const line = "  %-16s %-36s %7s %s"
+func (r *comparison) reportGoals(w io.Writer, row workload, summaries map[string]summary) {
+	const line = "  %-16s %-34s %7s %s"
 	for _, t := range r.chosen {
 		s, measured := summaries[t.name]
 		if !measured || !t.atoll {
 			continue
 		}
 		for i, g := range row.goals {
-			other, measured := summaries[g.beside]
-			if !measured && g.beside != "" || i > 0 && !strings.HasPrefix(t.name, "three") {
+			beside := g.beside
+			if strings.HasPrefix(beside, "-") {
+				beside = t.name + beside
+			}
+			other, measured := summaries[beside]
+			if !measured && beside != "" || beside == t.name || i > 0 && !strings.HasPrefix(t.name, "three") {
 				continue
 			}
 			value, verdict := g.value(s, other), ""
@@ -82,6 +84,14 @@ func (r *blockRun) reportGoals(w io.Writer, row blockRow, summaries map[string]s
 			fmt.Fprintf(w, line+"\n", t.name+":", "rate, of before", number(s.rate/before.rate), "(CPU "+number(s.cpu/before.cpu)+")")
 		}
 	}
+}
+
+// known writes a dash for a figure that a target does not have.
+func known(v float64) string {
+	if v == 0 {
+		return "-"
+	}
+	return number(v)
 }
 
 func (g goal) String() string {

@@ -1,0 +1,164 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+)
+
+var mountGoals = []rowGoal{rateGoal("one", 0.8)}
+
+// mountRows do a fixed amount of work, and take no time from -seconds.
+var mountRows = []workload{
+	{name: "untar", pattern: "untar", goals: mountGoals},
+	{name: "create and fsync", pattern: "create", depth: 8, goals: mountGoals},
+	{name: "write a large file", pattern: "write", blockSize: piece, depth: 4, goals: mountGoals},
+	{name: "read a large file", pattern: "read", blockSize: piece, depth: 4, goals: mountGoals},
+}
+
+// mount measures a file system that is mounted at its primary, on three servers and in one process.
+func (b *versionsBench) mount(ctx context.Context) error {
+	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
+		return fmt.Errorf("%w: it needs root and /dev/fuse", errSkipped)
+	}
+	if err := installed("fio", "tar", "go"); err != nil {
+		return err
+	}
+	r := b.newComparison("mount", mountRows)
+	archive := filepath.Join(r.dir, "sources.tar")
+	if err := packSources(ctx, archive); err != nil {
+		return err
+	}
+	var targets []target
+	for _, v := range r.binaries() {
+		targets = append(targets, r.mountTarget("three"+v.suffix, v.layout(3, "--memory", r.serverMemory), archive),
+			r.mountTarget("one"+v.suffix, v.layout(1, "--memory", r.serverMemory), archive))
+	}
+	return r.measureAll(ctx, targets)
+}
+
+// packSources makes an archive of the sources of Go's compiler.
+func packSources(ctx context.Context, archive string) error {
+	root, err := capture(exec.CommandContext(ctx, "go", "env", "GOROOT"))
+	if err != nil {
+		return err
+	}
+	sources := filepath.Join(strings.TrimSpace(string(root)), "src", "cmd", "compile")
+	_, err = capture(exec.CommandContext(ctx, "tar", "-chf", archive, "-C", sources, "."))
+	return err
+}
+
+// mountPoint is a mounted file system and the work on it.
+type mountPoint struct {
+	dir, archive string
+	smallFiles   int
+	largeSize    int64
+	pids         []int
+	hasLarge     bool
+}
+
+func (r *comparison) mountTarget(name string, l layout, archive string) target {
+	return target{name: name, atoll: true, space: clusterSpace(3 * r.size), start: func(ctx context.Context) (measureFunc, error) {
+		d, err := r.keep(ctx, l)
+		if err != nil {
+			return nil, err
+		}
+		m := &mountPoint{dir: filepath.Join(d.dir, "mount"), archive: archive, smallFiles: int(4000 / r.scale), largeSize: r.size, pids: d.pids()}
+		if err := errors.Join(os.Mkdir(m.dir, 0o700), d.primary().run(ctx, "fs", "create", "files")); err != nil {
+			return nil, err
+		}
+		r.add(func() error {
+			// The server goes first, so that it cannot finish a mount that was interrupted.
+			killErr := d.primary().kill()
+			if err := unix.Unmount(m.dir, unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
+				return fmt.Errorf("unmount %s: %w", m.dir, err)
+			}
+			return killErr
+		})
+		return func(ctx context.Context, row workload, during time.Duration) (sample, error) {
+			return r.onMedium(ctx, d, "files", name, row, during, m.measure)
+		}, d.primary().run(ctx, "mount", "files", m.dir)
+	}}
+}
+
+func (m *mountPoint) measure(ctx context.Context, row workload, _ time.Duration) (s sample, err error) {
+	if row.blockSize == piece {
+		return m.largeFile(ctx, row)
+	}
+	dir, err := os.MkdirTemp(m.dir, "")
+	if err != nil {
+		return s, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
+	defer cancel()
+	before, start := cpu(m.pids...), time.Now()
+	if row.pattern == "untar" {
+		_, err = capture(exec.CommandContext(ctx, "tar", "-xf", m.archive, "-C", dir))
+	} else {
+		err = createSynced(ctx, dir, row.depth, max(m.smallFiles/row.depth, 1))
+	}
+	s.took, s.cpu = time.Since(start), cpu(m.pids...)-before
+	if err != nil {
+		return s, err
+	}
+	err = filepath.WalkDir(dir, func(_ string, entry fs.DirEntry, err error) error {
+		if err == nil && !entry.IsDir() {
+			s.operations++
+		}
+		return err
+	})
+	return s, errors.Join(err, os.RemoveAll(dir))
+}
+
+// largeFile writes a new file and flushes it, or reads it after fio has dropped the kernel's cache of it.
+func (m *mountPoint) largeFile(ctx context.Context, row workload) (sample, error) {
+	path := filepath.Join(m.dir, "large")
+	file := fioDisk{args: []string{"--ioengine=libaio", "--filename=" + path, "--fallocate=none", "--end_fsync=1"}, size: m.largeSize, pids: m.pids}
+	var err error
+	switch {
+	case row.pattern == "write":
+		err = os.RemoveAll(path)
+	case !m.hasLarge:
+		err = file.fill(ctx)
+	}
+	if err != nil {
+		return sample{}, err
+	}
+	m.hasLarge = true
+	s, err := file.run(ctx, file.fillTime(), "--rw="+row.pattern, "--bs=1m", fmt.Sprint("--iodepth=", row.depth))
+	s.latencies = nil // they are those of the kernel's cache
+	return s, err
+}
+
+// createSynced has writers create files of 4 KiB, each in a directory of its own, and flush every file.
+func createSynced(ctx context.Context, dir string, writers, each int) error {
+	// As processes would, all go on when one waits in a system call.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2 * writers))
+	data := noise(page)
+	defer data.Release()
+	group, ctx := errgroup.WithContext(ctx)
+	for range writers {
+		group.Go(func() error {
+			own, err := os.MkdirTemp(dir, "")
+			for i := 0; i < each && err == nil; i++ {
+				var f *os.File
+				if f, err = os.Create(filepath.Join(own, fmt.Sprint(i))); err == nil {
+					_, err = f.Write(data.Bytes())
+					err = errors.Join(err, f.Sync(), f.Close(), ctx.Err())
+				}
+			}
+			return err
+		})
+	}
+	return group.Wait()
+}
