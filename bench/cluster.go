@@ -211,12 +211,8 @@ func sleep(ctx context.Context, d time.Duration) error {
 }
 
 // gauge returns the value of a metric, 0 if there is none of that name.
-func gauge(ctx context.Context, url, name string) (float64, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return 0, err
-	}
-	resp, err := http.DefaultClient.Do(req)
+func (c *cluster) gauge(ctx context.Context, name string) (float64, error) {
+	resp, err := c.client.Get(ctx, "/metrics")
 	if err != nil {
 		return 0, err
 	}

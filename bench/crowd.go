@@ -81,13 +81,8 @@ func (c *crowdSetup) start(ctx context.Context) (err error) {
 	}
 	c.servers, err = c.run.keep(ctx, c.layout)
 	for i := 0; i <= crowdVolumes && err == nil; i++ {
-		err = c.servers.createVolume(ctx, crowdVolume(i), c.size, "writethrough")
+		err = c.servers.fillVolume(ctx, crowdVolume(i), c.size, "writethrough")
 	}
-	if err != nil {
-		return err
-	}
-	// No round should pay for the volumes' first segments.
-	_, err = c.jobs(crowdRows[len(crowdRows)-1], crowdVolumes).measure(ctx, crowdRows[0], c.run.second)
 	return err
 }
 

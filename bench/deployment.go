@@ -159,7 +159,7 @@ func (d *deployment) awaitSpares(ctx context.Context, each int, limit time.Durat
 	return retry(ctx, limit, func(ctx context.Context) error {
 		var sum float64
 		for _, s := range d.servers {
-			n, err := gauge(ctx, "http://"+s.address()+"/metrics", "atoll_node_spare_slots")
+			n, err := s.gauge(ctx, "atoll_node_spare_slots")
 			if err != nil {
 				return err
 			}

@@ -100,7 +100,7 @@ func (s *sixNodes) remove() error {
 
 // metric returns a metric of the first server.
 func (s *sixNodes) metric(ctx context.Context, name string) (float64, error) {
-	return gauge(ctx, fmt.Sprintf("http://127.0.0.1:%d/metrics", s.port), name)
+	return s.gauge(ctx, name)
 }
 
 // bare measures the disk alone: what a second copies, and what it writes anew.

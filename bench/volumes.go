@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -17,11 +18,12 @@ func clusterSpace(logs int64) int64 { return 3 * (logs + (defaultSpares+2)*segme
 
 // volumeSetup is a deployment with filled volumes, which several targets can share.
 type volumeSetup struct {
-	run     *comparison
-	layout  layout
-	cache   string
-	filled  *deployment
-	counted bool // its space is in a target's
+	run      *comparison
+	layout   layout
+	cache    string
+	filled   *deployment
+	reusable sync.Once
+	counted  bool // its space is in a target's
 }
 
 func (r *comparison) volumeSetup(l layout, cache string) *volumeSetup {
@@ -37,6 +39,9 @@ func (v *volumeSetup) target(name string, server int) target {
 		return r.onMedium(ctx, d, row.volume(), name, row, during, volume.measure)
 	}
 	measure := func(ctx context.Context, row workload, during time.Duration) (s sample, err error) {
+		if row.overwritesInOrder() {
+			v.reusable.Do(func() { v.awaitReuse(ctx) })
+		}
 		if !row.newSpace {
 			return measureAt(ctx, v.filled, row, during)
 		}
@@ -78,6 +83,13 @@ func (v *volumeSetup) fill(ctx context.Context) (err error) {
 	// The bare file is overwritten in place. A log's equivalent is to reuse the files
 	// of freed segments, so there must be some.
 	return nbdDisk(v.filled.primary().uri("sequential"), r.size).fill(ctx)
+}
+
+// awaitReuse waits until half of what the second fill has freed is ready for reuse.
+func (v *volumeSetup) awaitReuse(ctx context.Context) {
+	if err := v.filled.awaitSpares(ctx, int(v.run.size/segmentSize/2), 40*time.Second); err != nil && ctx.Err() == nil {
+		v.run.tell("some writes may go to new space: %v", err)
+	}
 }
 
 // fillVolume makes a volume and writes all of it.
