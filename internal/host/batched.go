@@ -3,6 +3,7 @@ package host
 import (
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 )
 
@@ -12,23 +13,29 @@ const batchBytes = 256 << 10
 // TryFlushBytes is how much may be written between Hold and TryFlush, leaving room for TLS's framing.
 const TryFlushBytes = batchBytes - 8<<10
 
+// batch is a buffer of a Batched. Unlike a Buffer, one that a lost connection keeps is only garbage.
+type batch [batchBytes]byte
+
+var batches = sync.Pool{New: func() any { return new(batch) }}
+
 // Batched is a TCP connection below TLS, which by itself makes a system call for each record of
 // 16 KiB. It has buffers only while they hold bytes. One goroutine at a time may read, and one may
 // write. Hold and Flush do nothing on nil.
 type Batched struct {
 	net.Conn
-	tcp *net.TCPConn
-	raw syscall.RawConn
+	tcp    *net.TCPConn
+	raw    syscall.RawConn
+	closed atomic.Bool
 
 	// Of the reader.
-	in     *Buffer
+	in     *batch
 	unread []byte // of in
 	stream bool   // the last read left more behind, probably
 
 	mu struct {
 		sync.Mutex // held while writing
 		holding    bool
-		out        *Buffer
+		out        *batch
 		from, to   int // of out, still to be sent
 	}
 	try func(fd uintptr) bool // writeOnce, made once
@@ -69,19 +76,25 @@ func (b *Batched) SyscallConn() (syscall.RawConn, error) { return b.raw, nil }
 // SetLinger is that of net.TCPConn.
 func (b *Batched) SetLinger(seconds int) error { return b.tcp.SetLinger(seconds) }
 
+// Close implements net.Conn. What was read ahead is not delivered any more.
+func (b *Batched) Close() error {
+	b.closed.Store(true)
+	return b.Conn.Close()
+}
+
 // Read reads ahead once a read has filled all of its buffer.
 func (b *Batched) Read(p []byte) (n int, err error) {
 	if len(b.unread) == 0 && b.stream {
 		b.readAhead()
 	}
-	if len(b.unread) == 0 {
+	if len(b.unread) == 0 || b.closed.Load() {
 		n, err = b.Conn.Read(p)
 		b.stream = n == len(p)
 		return n, err
 	}
 	n = copy(p, b.unread)
 	if b.unread = b.unread[n:]; len(b.unread) == 0 {
-		b.in.Release()
+		batches.Put(b.in)
 		b.in, b.unread = nil, nil
 	}
 	return n, nil
@@ -89,16 +102,16 @@ func (b *Batched) Read(p []byte) (n int, err error) {
 
 // readAhead takes what the socket has, without waiting. The next plain read gets any error.
 func (b *Batched) readAhead() {
-	buf, n := Alloc(batchBytes), 0
+	buf, n := batches.Get().(*batch), 0
 	_ = b.raw.Read(func(fd uintptr) bool {
-		n = readNow(fd, buf.Bytes())
+		n = readNow(fd, buf[:])
 		return true
 	})
 	if b.stream = n == batchBytes; n == 0 {
-		buf.Release()
+		batches.Put(buf)
 		return
 	}
-	b.in, b.unread = buf, buf.Bytes()[:n]
+	b.in, b.unread = buf, buf[:n]
 }
 
 // Hold makes writes collect, until Flush or TryFlush.
@@ -137,9 +150,9 @@ func (b *Batched) Write(p []byte) (int, error) {
 		return b.Conn.Write(p)
 	}
 	if m.out == nil {
-		m.out = Alloc(batchBytes)
+		m.out = batches.Get().(*batch)
 	}
-	m.to += copy(m.out.Bytes()[m.to:], p)
+	m.to += copy(m.out[m.to:], p)
 	return len(p), nil
 }
 
@@ -156,14 +169,14 @@ func (b *Batched) Flush() error {
 
 func (b *Batched) flush() (err error) {
 	if m := &b.mu; m.out != nil {
-		_, err = b.Conn.Write(m.out.Bytes()[m.from:m.to])
+		_, err = b.Conn.Write(m.out[m.from:m.to])
 		b.drop()
 	}
 	return err
 }
 
 func (b *Batched) drop() {
-	b.mu.out.Release()
+	batches.Put(b.mu.out)
 	b.mu.out, b.mu.from, b.mu.to = nil, 0, 0
 }
 
@@ -186,6 +199,6 @@ func (b *Batched) TryFlush() bool {
 
 func (b *Batched) writeOnce(fd uintptr) bool {
 	m := &b.mu
-	m.from += writeNow(fd, m.out.Bytes()[m.from:m.to])
+	m.from += writeNow(fd, m.out[m.from:m.to])
 	return true
 }

@@ -48,7 +48,7 @@ func (w *Writer) carry(e *Entry) bool {
 	}
 	w.queued.Add(1)
 	w.staged.wanted = true
-	w.apply(event{kind: evTick}, e)
+	w.apply(event{kind: evTick}, e, nil)
 	now := w.staged
 	w.staged = staged{}
 	w.leave()
@@ -94,7 +94,7 @@ func (w *Writer) land(f *flight) {
 	for i := range f.pending {
 		w.burst = append(w.burst, &f.appends[i])
 	}
-	w.apply(event{kind: evTick}, nil)
+	w.apply(event{kind: evTick}, nil, nil)
 }
 
 // answerReceiver is a Writer that lets nodes' goroutines take in their answers themselves.
@@ -111,7 +111,7 @@ func (r *answerReceiver) TryReceive(a *wire.Append) bool {
 		return false
 	}
 	w.burst = append(w.burst, a)
-	w.apply(event{kind: evTick}, nil)
+	w.apply(event{kind: evTick}, nil, nil)
 	w.leave()
 	return true
 }

@@ -113,3 +113,38 @@ func TestLoneAppendLeavesStuckNode(t *testing.T) {
 		}
 	})
 }
+
+// An answer that is taken in by its node's goroutine lets no entry overtake one that the writer's
+// goroutine has received, and holds while it waits for the turn.
+func TestAnswersLeaveTheQueueAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		w := c.writer(nil)
+		mustAppend(t, w, 0, 1)
+		for _, n := range c.nodes {
+			n.delay = func(string) time.Duration { return time.Millisecond }
+		}
+		var wg sync.WaitGroup
+		for key := range uint64(40 * aloneRuns) {
+			wg.Go(func() { mustAppend(t, w, key, 1) })
+			if synctest.Wait(); key%(aloneRuns+4) == 0 {
+				time.Sleep(time.Millisecond) // so that these come together with the answers
+				list := []*Entry{mustEntry(1), mustEntry(2), mustEntry(3)}
+				for _, e := range list {
+					if err := w.Submit(context.Background(), e); err != nil {
+						t.Fatal(err)
+					}
+				}
+				for i, e := range list {
+					if err := e.Wait(context.Background()); err != nil || i > 0 && e.seq < list[i-1].seq {
+						t.Fatalf("entry %d has number %d: %v", i, e.seq, err)
+					}
+				}
+			}
+			wg.Wait()
+		}
+		if err := w.Close(context.Background()); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -21,8 +21,9 @@ const (
 	minHedge  = 2 * time.Millisecond
 	maxHedge  = 50 * time.Millisecond
 
-	remoteCost = 2 * time.Millisecond // what a local read may take before remote nodes are considered
-	retryAfter = 16                   // times its average read
+	remoteCost   = 2 * time.Millisecond // what a local read may take before remote nodes are considered
+	retryAfter   = 16                   // times its average read
+	maxPreferred = 48                   // reads under way
 
 	// byteTime is what a byte of a read may take besides: many long reads at once
 	// take a disk that long, which does not make it a slow one.
@@ -59,15 +60,15 @@ func (l *load) slow(epoch time.Time) bool {
 // cost orders nodes by how long a read is likely to take.
 func (l *load) cost() int64 { return (l.average.Load() + 1000) * (l.reading.Load() + 1) }
 
-// localCost is cost for a node of this process. A read from there takes half of the processor time,
-// so it is left only while it answers slowly, not because it has reads under way. A single hiccup must
-// not keep it unused, so once it has been idle for long it is tried again.
-func (l *load) localCost(epoch time.Time) int64 {
+// preferred reports whether a node of this process comes before all remote ones. A read from there
+// takes half of the processor time, so it is left only while it answers slowly, or has so many reads
+// that some may hang. A single hiccup must not keep it unused, so after a while it is tried again.
+func (l *load) preferred(epoch time.Time) bool {
 	average, reading := l.average.Load(), l.reading.Load()
-	if average < int64(remoteCost) && !l.slow(epoch) || reading == 0 && int64(time.Since(epoch))-l.since.Load() > retryAfter*average {
-		return min(l.cost(), int64(remoteCost)-1)
+	if reading == 0 && int64(time.Since(epoch))-l.since.Load() > retryAfter*average {
+		return true
 	}
-	return l.cost()
+	return average < int64(remoteCost) && reading < maxPreferred && !l.slow(epoch)
 }
 
 // hedge returns how long to wait for so many bytes before asking another copy as

@@ -27,7 +27,7 @@ func TestLoadOfLongReads(t *testing.T) {
 	})
 }
 
-// A local node is preferred however many reads it has, until it is slow; and later tried again.
+// A local node is preferred also with many reads under way, until it is slow; and later tried again.
 func TestLocalNodeIsPreferred(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var l load
@@ -37,15 +37,15 @@ func TestLocalNodeIsPreferred(t *testing.T) {
 				defer l.end(epoch, l.begin(epoch), atoll.BlockSize)
 			}
 			time.Sleep(took)
-			return l.localCost(epoch) < int64(remoteCost)
+			return l.preferred(epoch)
 		}
 		if preferredAfter(time.Millisecond); !preferredAfter(time.Millisecond) {
 			t.Error("not preferred with 32 quick reads under way")
 		}
-		if preferredAfter(20 * time.Millisecond); preferredAfter(20*time.Millisecond) || l.localCost(epoch) < int64(remoteCost) {
+		if preferredAfter(20 * time.Millisecond); preferredAfter(20*time.Millisecond) || l.preferred(epoch) {
 			t.Error("preferred although it is slow")
 		}
-		if time.Sleep(time.Second); l.localCost(epoch) >= int64(remoteCost) {
+		if time.Sleep(time.Second); !l.preferred(epoch) {
 			t.Error("never tried again")
 		}
 	})

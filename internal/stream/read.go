@@ -73,10 +73,10 @@ func (n *Nodes) order(seg atoll.SegmentID, members []atoll.NodeID, list *[atoll.
 		if i == favourite {
 			key /= 2
 		}
-		if p.local {
-			key = p.load.localCost(n.epoch)
-		} else {
+		if !p.local {
 			key += int64(remoteCost)
+		} else if p.load.preferred(n.epoch) {
+			key -= int64(time.Minute)
 		}
 		if n.anySuspects() {
 			if now.IsZero() {

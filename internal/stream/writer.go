@@ -435,7 +435,7 @@ func (w *Writer) take(in input) bool {
 		w.core.stop(err)
 	}
 	w.collect()
-	w.apply(ev, in.entry)
+	w.apply(ev, in.entry, w.submit)
 	if w.core.stopped != nil {
 		w.end()
 		return false
@@ -464,8 +464,9 @@ func (w *Writer) lease() error {
 }
 
 // apply tells the core what happened and carries out what it decides. The lease
-// is checked after the answers came in (W1).
-func (w *Writer) apply(ev event, e *Entry) {
+// is checked after the answers came in (W1). Only the writer's goroutine may give it
+// more entries to take: it can hold an earlier one while others have the turn.
+func (w *Writer) apply(ev event, e *Entry, more <-chan *Entry) {
 	lease := w.lease()
 	ev.now, ev.valid = w.now(), lease == nil
 	w.excuseOutage(ev)
@@ -482,7 +483,7 @@ func (w *Writer) apply(ev event, e *Entry) {
 	}
 	for w.core.room() > 0 {
 		select {
-		case e := <-w.submit:
+		case e := <-more:
 			w.enqueue(e, ev)
 			continue
 		default:

@@ -448,6 +448,7 @@ func (c *session) write() {
 		c.collect()
 		c.flush()
 	}
+	c.flush() // what TryReceive has left meanwhile
 }
 
 // collect takes finished appends without waiting.
