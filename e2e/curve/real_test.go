@@ -335,7 +335,8 @@ func TestCommands(t *testing.T) {
 				continue
 			}
 			out, errs, status := command(t, args...)
-			if status != c.status || !regexp.MustCompile("^"+c.out+"$").MatchString(out) || status == 2 != (errs != "") {
+			explains := status == 2 || out == "init fail\n"
+			if status != c.status || !regexp.MustCompile("^"+c.out+"$").MatchString(out) || explains != (errs != "") {
 				t.Errorf("%v: %d\n%s%s", args, status, out, errs)
 			}
 			if strings.HasPrefix(c.args, "list --user k8s --dirname /k8s") || c.status != 0 {
