@@ -6,10 +6,16 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X main.version=$(VERSION)
 export CGO_ENABLED ?= 0
 
-.PHONY: build demo test test-short test-long compile compile-race race fuzz docs chaos chaos-devices suites suites-redis lint bench bench-files generate packages man clean
+.PHONY: build clients demo test test-short test-long compile compile-race race fuzz docs chaos chaos-devices suites suites-redis lint bench bench-files generate packages man clean
 
 build:            ## the static binary, bin/atoll
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/atoll ./cmd/atoll
+
+clients:          ## the client commands for macOS and Windows, in bin/SYSTEM-ARCH; "lint" checks their types
+	for target in darwin-arm64 darwin-amd64 windows-amd64; do \
+	  export GOOS=$${target%-*} GOARCH=$${target#*-}; \
+	  $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/$$target/ . ./cbd ./mimei ./cmd/atoll || exit; \
+	done
 
 demo: build       ## the main job end to end on real data; needs no root
 	bin/atoll demo --script tour --rm

@@ -13,6 +13,8 @@ import (
 // layers gives every package its level; a package imports only lower ones. A
 // new package does not pass until it has a line here.
 var layers = map[string]int{
+	"scripts/portable": 0, // a check of make lint
+
 	"internal/atoll": 0,
 	"internal/host":  1,
 	"python":         1, // the embedded module

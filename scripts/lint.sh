@@ -47,6 +47,9 @@ if [ ${#files[@]} -gt 0 ]; then
   by_package "$go" tool staticcheck
 fi
 
+echo "lint: types of the clients for macOS and Windows"
+"$go" run ./scripts/portable . ./cbd ./mimei ./cmd/atoll || failed=1
+
 # The tools for other languages are installed, below bin/, when there is a file for them.
 mapfile -t files < <(added '*.js' '*.mjs')
 if [ ${#files[@]} -gt 0 ]; then

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"runtime"
 	"runtime/debug"
 	"syscall"
 
@@ -17,7 +16,6 @@ import (
 	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/cli/curve"
 	"github.com/atollstore/atoll/internal/cli/rbd"
-	"github.com/atollstore/atoll/internal/server"
 )
 
 // version is set by the linker.
@@ -29,9 +27,7 @@ func main() {
 
 // run returns the exit code. A panic becomes a message and a code of its own.
 func run() (code int) {
-	if runtime.GOMAXPROCS(0) < server.Procs() && os.Getenv("GOMAXPROCS") == "" {
-		runtime.GOMAXPROCS(server.Procs())
-	}
+	raiseProcs()
 	defer func() {
 		if r := recover(); r != nil {
 			fmt.Fprintf(os.Stderr, "atoll: internal error: %v\n%s\nPlease report this with the lines above.\n", r, debug.Stack())
@@ -46,8 +42,8 @@ func run() (code int) {
 	if filepath.Base(os.Args[0]) == "rbd" {
 		return rbd.Run(ctx, app, root, os.Args[1:])
 	}
-	if cli.IsMountHelper(os.Args[0]) {
-		return cli.RunMountHelper(ctx, app, root, os.Args[1:])
+	if code, ok := runMountHelper(ctx, app, root); ok {
+		return code
 	}
 	if name, ok := curve.CurveName(os.Args[0]); ok {
 		return curve.Run(ctx, app, root, name, os.Args[1:])
@@ -58,7 +54,7 @@ func run() (code int) {
 // commandTree returns the client's commands and those that run a server.
 func commandTree(app *cli.App) *cobra.Command {
 	root := cli.New(app, buildVersion())
-	root.AddCommand(serverCommand(), holderCommand(), demoCommand(app), app.CheckCommand(checkOffline), app.ClusterCommand(restoreCluster))
+	root.AddCommand(serverCommands(app)...)
 	root.AddCommand(append(curve.Commands(app), rbd.Command(app))...)
 	return root
 }

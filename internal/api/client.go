@@ -13,13 +13,13 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"connectrpc.com/connect"
 
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
 )
 
 // Client talks to one server's control API. Errors of its calls are of atoll's
@@ -69,8 +69,8 @@ func CheckPrivate(dir string) error {
 	if err != nil {
 		return fmt.Errorf("directory %s: %v: %w", dir, err, atoll.ErrNotExist)
 	}
-	sys, ok := st.Sys().(*syscall.Stat_t)
-	if !st.IsDir() || !ok || (sys.Uid != 0 && int(sys.Uid) != os.Getuid()) || st.Mode().Perm()&0o022 != 0 {
+	uid, _, ok := host.Owner(st)
+	if !st.IsDir() || !ok || (uid != 0 && int(uid) != os.Getuid()) || st.Mode().Perm()&0o022 != 0 {
 		return fmt.Errorf("directory %s is not this user's alone; remove it, or name another with ATOLL_RUNTIME_DIR: %w", dir, atoll.ErrDenied)
 	}
 	return nil

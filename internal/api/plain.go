@@ -16,8 +16,6 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
@@ -143,9 +141,7 @@ func (c *Client) Switch(ctx context.Context, address, protocol string) (net.Conn
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		raw, err := tcp.SyscallConn()
 		if err == nil {
-			cerr := raw.Control(func(fd uintptr) {
-				err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(stall.Milliseconds()))
-			})
+			cerr := raw.Control(func(fd uintptr) { err = setUserTimeout(fd, stall) })
 			err = errors.Join(err, cerr)
 		}
 		if err != nil {

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -95,6 +96,9 @@ implies --exclusive unless the device is read-only.`,
 		Example: "  sudo atoll volume attach disk1\n  sudo atoll volume attach disk1 --mkfs ext4 --mount /mnt/d",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := atoll.RequireLinux("attaching a volume"); err != nil {
+				return api.WithHint(err, "use an NBD client, or copy the image with \"atoll volume export\"")
+			}
 			if os.Getuid() != 0 {
 				return api.WithHint(fmt.Errorf("attach needs root to create a block device: %w", atoll.ErrDenied), "run it as root: sudo atoll volume attach "+args[0])
 			}
@@ -243,7 +247,7 @@ func startHelper(args []string, logPath string, first any) error {
 	}
 	helper := exec.Command(self, args...)
 	helper.Args[0] = "atoll" // under another name it may be another program
-	helper.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	helper.SysProcAttr = ownSession()
 	if err := os.MkdirAll(AttachDir(), 0o700); err != nil {
 		return fmt.Errorf("make %s: %w", AttachDir(), err)
 	}
@@ -397,7 +401,7 @@ func StopWaiting(at Attachment) (resume func()) {
 	quit, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
-		for Alive(at.PID) && syscall.Kill(at.PID, stopWaitingSignal) == nil {
+		for Alive(at.PID) && signalProcess(at.PID, stopWaitingSignal) == nil {
 			select {
 			case <-time.After(100 * time.Millisecond):
 			case <-quit:
@@ -417,7 +421,7 @@ func Detach(at Attachment) error {
 	if !Alive(at.PID) {
 		return errors.Join(RemoveIfThere(AttachFile(at.Volume)), helperSaid(at.Volume))
 	}
-	if err := syscall.Kill(at.PID, syscall.SIGTERM); err != nil {
+	if err := signalProcess(at.PID, syscall.SIGTERM); err != nil {
 		return fmt.Errorf("stop helper %d: %w", at.PID, err)
 	}
 	for range 200 {
@@ -429,6 +433,9 @@ func Detach(at Attachment) error {
 	return api.WithHint(fmt.Errorf("detach %s: the device is still in use: %w", at.Volume, atoll.ErrBusy),
 		`if it waits for an unreachable volume, "atoll volume detach --force" gives up its unflushed writes`)
 }
+
+// helperLogPrefix begins each line of a helper's log that is not the error it ended with.
+const helperLogPrefix = slog.TimeKey + "="
 
 // helperSaid returns the error that a helper ended with, nil if it had none.
 func helperSaid(volume string) error {
@@ -460,6 +467,9 @@ func Alive(pid int) bool {
 
 // ReadAttachment reads the record of a volume; ErrNotExist if it is not attached.
 func ReadAttachment(volume string) (at Attachment, err error) {
+	if err := atoll.RequireLinux("attaching a volume"); err != nil {
+		return at, err
+	}
 	b, err := os.ReadFile(AttachFile(volume))
 	if os.IsNotExist(err) {
 		return at, fmt.Errorf("volume %s is not attached here: %w", volume, atoll.ErrNotExist)

@@ -1,3 +1,5 @@
+//go:build linux
+
 package cli
 
 import (
@@ -100,9 +102,6 @@ func (a *App) serveDevice(at Attachment, dev localDevice, v *attach.Volume, sign
 		}
 	}
 }
-
-// helperLogPrefix begins each line of a helper's log that is not the error it ended with.
-const helperLogPrefix = slog.TimeKey + "="
 
 func (a *App) helperLog() *slog.Logger { return slog.New(slog.NewTextHandler(a.Err, nil)) }
 

@@ -12,7 +12,6 @@ import (
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -129,24 +128,6 @@ type Source struct {
 type pipe struct {
 	ctx context.Context
 	f   *os.File
-}
-
-// Read implements io.Reader.
-func (p pipe) Read(b []byte) (int, error) {
-	for {
-		if err := p.ctx.Err(); err != nil {
-			return 0, err
-		}
-		fds := []unix.PollFd{{Fd: int32(p.f.Fd()), Events: unix.POLLIN}}
-		n, err := unix.Poll(fds, 100)
-		switch {
-		case err == unix.EINTR:
-		case err != nil:
-			return 0, fmt.Errorf("wait for %s: %w", p.f.Name(), err)
-		case n > 0:
-			return p.f.Read(b)
-		}
-	}
 }
 
 // OpenSource opens the image, or standard input for "-".

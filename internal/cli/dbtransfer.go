@@ -20,7 +20,6 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/dbtransfer"
-	"github.com/atollstore/atoll/internal/gateway/resp"
 	"github.com/atollstore/atoll/internal/rdb"
 )
 
@@ -163,7 +162,7 @@ func (a *App) importDatabase(ctx context.Context, c *api.Client, q dbtransfer.Re
 		if _, err = c.Volumes.CreateVolume(ctx, connect.NewRequest(&atollv1.CreateVolumeRequest{Name: q.Name, Kind: kindDB.word})); err != nil {
 			return err
 		}
-		created = !resp.Numbered(path.Base(q.Name)) // clients may write to such a one at any time
+		created = !atoll.IsNumberedDatabase(path.Base(q.Name)) // clients may write to such a one at any time
 		conn, err = switchTransfer(ctx, c, q, dbtransfer.ImportProtocol)
 	}
 	if err == nil {

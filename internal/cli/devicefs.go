@@ -3,7 +3,6 @@ package cli
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/attach"
 )
 
 // headBytes is how much of a device's start tells what it holds.
@@ -48,37 +46,6 @@ func mountOptions(device string, readOnly bool) (options []string, err error) {
 		options = append(options, "-o", "ro")
 	}
 	return options, nil
-}
-
-// withJournalReplayed returns a read-only disk as its file system is after recovery. It mounts
-// an overlay once, because the kernel replays no journal on a read-only device.
-func (a *App) withJournalReplayed(ctx context.Context, d attach.Disk, o AttachOptions) (attach.Disk, error) {
-	head := make([]byte, min(headBytes, d.Size()))
-	if err := d.ReadAt(ctx, head, 0); err != nil || !isXFS(head) && !hasOpenJournal(head) {
-		return d, err
-	}
-	dir, err := os.MkdirTemp(AttachDir(), "journal-")
-	if err != nil {
-		return nil, fmt.Errorf("create mount point: %w", err)
-	}
-	defer os.Remove(dir)
-	overlay := attach.NewOverlay(d)
-	dev, err := makeDevice(ctx, overlay, o)
-	if err != nil {
-		return nil, err
-	}
-	options := "ro" // or ext4 would start to initialize its tables
-	if isXFS(head) {
-		options = "nouuid" // writable, so that the unmount leaves the log clean
-	}
-	if err = a.Command(ctx, "mount", "-o", options, dev.path, dir); err == nil {
-		err = a.Command(context.WithoutCancel(ctx), "umount", dir)
-	}
-	if err = errors.Join(err, dev.detach()); err != nil {
-		return nil, fmt.Errorf("replay the file system's journal in memory: %w", err)
-	}
-	overlay.Seal()
-	return overlay, nil
 }
 
 // deviceMount is a writable file system on a device or on one of its partitions.

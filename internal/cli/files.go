@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -29,7 +30,7 @@ func (s fileSpec) String() string { return s.name + ":/" + s.path }
 // parseFileSpec tells paths in file systems from local ones, which have no ":/" or begin
 // with "/" or ".".
 func parseFileSpec(arg string) (s fileSpec, ok bool) {
-	if arg == "" || arg[0] == '/' || arg[0] == '.' {
+	if arg == "" || arg[0] == '/' || arg[0] == '.' || filepath.VolumeName(arg) != "" { // C:/ on Windows
 		return s, false
 	}
 	name, p, found := strings.Cut(arg, ":/")

@@ -14,19 +14,12 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
 const freezeUsage = "freeze the volumes' file systems on this machine meanwhile (needs root)"
-
-// FIFREEZE and FITHAW of linux/fs.h.
-const (
-	ioctlFreeze = 0xc0045877
-	ioctlThaw   = 0xc0045878
-)
 
 // whileFrozen runs fn with the file systems of volumes frozen. A process of its own freezes
 // them and thaws them when its input ends, so they thaw even if this one is killed.
@@ -49,7 +42,7 @@ func (a *App) whileFrozen(volumes []string, fn func() error) error {
 	}
 	var said bytes.Buffer
 	holder := exec.Command(self, args...)
-	holder.Args[0], holder.Stderr, holder.SysProcAttr = "atoll", &said, &syscall.SysProcAttr{Setsid: true}
+	holder.Args[0], holder.Stderr, holder.SysProcAttr = "atoll", &said, ownSession()
 	in, inErr := holder.StdinPipe()
 	out, outErr := holder.StdoutPipe()
 	if err := errors.Join(inErr, outErr); err != nil {
@@ -99,25 +92,4 @@ func (a *App) volumeHoldFrozen() *cobra.Command {
 			return fmt.Errorf("the file systems were thawed early, so the version may not be consistent: %w", atoll.ErrTimeout)
 		},
 	}
-}
-
-func freeze(dir string) (thaw func() error, err error) {
-	f, err := os.Open(dir)
-	if err != nil {
-		return nil, err
-	}
-	if err := unix.IoctlSetInt(int(f.Fd()), ioctlFreeze, 0); err != nil {
-		kind := atoll.ErrIO
-		if errors.Is(err, unix.EBUSY) { // it is frozen already
-			kind = atoll.ErrBusy
-		}
-		return nil, errors.Join(fmt.Errorf("freeze %s: %v: %w", dir, err, kind), f.Close())
-	}
-	return func() error {
-		defer f.Close()
-		if err := unix.IoctlSetInt(int(f.Fd()), ioctlThaw, 0); err != nil {
-			return fmt.Errorf("thaw %s: %v: %w", dir, err, atoll.ErrIO)
-		}
-		return nil
-	}, nil
 }

@@ -1,22 +1,13 @@
 package cli
 
 import (
-	"context"
-	"errors"
-	"fmt"
 	"path/filepath"
-	"slices"
 	"strings"
-	"time"
 
-	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
-	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli/client"
-	"github.com/atollstore/atoll/internal/gateway/fuse"
 )
 
 // mountCommands are "atoll mount" and "atoll umount".
@@ -89,146 +80,4 @@ mount(8), /etc/fstab and systemd:
 	}
 	umount.Flags().BoolVar(&force, "force", false, "unmount even if files are open; their users get errors")
 	return []*cobra.Command{mount, umount}
-}
-
-func (a *App) mount(cmd *cobra.Command, what string, req *atollv1.MountRequest, local bool) error {
-	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-		own := local || !c.Local()
-		if own && !req.Remount {
-			return a.clientMount(cmd, what, req)
-		}
-		m, err := connect.NewResponse(&atollv1.MountInfo{Name: req.Name, Path: req.Path, Dir: req.Dir, ReadOnly: req.ReadOnly}), atoll.ErrNotExist
-		if !own {
-			m, err = c.Mounts.Mount(ctx, connect.NewRequest(req))
-			if errors.Is(err, atoll.ErrDenied) && !req.Remount && !c.Anonymous() { // the server mounts only for administrators
-				return a.clientMount(cmd, what, req)
-			}
-		}
-		if req.Remount && errors.Is(err, atoll.ErrNotExist) { // a process of its own serves it
-			err = remountHere(req)
-		}
-		if err != nil {
-			return err
-		}
-		return a.Show(m.Msg, func() {
-			if !a.Quiet {
-				fmt.Fprintf(a.Out, "%s on %s\n", what, m.Msg.Dir)
-			}
-		})
-	})
-}
-
-// remountHere gives a mount of another process other options, which that keeps.
-func remountHere(req *atollv1.MountRequest) error {
-	flags, err := fuse.ParseFlags(req.Flags)
-	if err != nil {
-		return err
-	}
-	name, _ := fuse.Found(req.Dir, time.Second)
-	if name == "" {
-		return fmt.Errorf("remount %s: no Atoll file system is mounted there: %w", req.Dir, atoll.ErrNotExist)
-	}
-	return fuse.Remount(req.Dir, flags, req.ReadOnly || strings.Contains(name, "@"))
-}
-
-// forceWait is how long a server may take to end a mount in any case.
-const forceWait = 20 * time.Second
-
-// umount has the server end a mount. What a dead one has left, and with force what one
-// that does not answer has, is ended here.
-func (a *App) umount(cmd *cobra.Command, dir string, force bool) error {
-	if force && !cmd.Flags().Changed("timeout") {
-		a.Timeout = forceWait
-	}
-	err := fmt.Errorf("unmount %s: no Atoll file system is mounted there: %w", dir, atoll.ErrNotExist)
-	if a.serverHere() && !fuse.Private(dir) {
-		err = a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-			_, err := c.Mounts.Unmount(ctx, connect.NewRequest(&atollv1.UnmountRequest{Dir: dir, Force: force}))
-			return err
-		})
-	}
-	switch {
-	case errors.Is(err, atoll.ErrNotExist), errors.Is(err, atoll.ErrUnreachable), force && errors.Is(err, atoll.ErrTimeout):
-	default:
-		return err
-	}
-	if !force && fuse.IsPaused(dir) { // pausing has made everything durable
-		return leave(dir)
-	}
-	wait := forceWait
-	if force {
-		wait = 0
-	}
-	name, state := fuse.Probe(dir, wait)
-	if name == "" {
-		return err
-	}
-	if errors.Is(state, atoll.ErrTimeout) && !force {
-		return api.WithHint(fmt.Errorf("unmount %s: its server does not answer: %w", dir, state), "it is still mounted; --force unmounts it anyway")
-	}
-	if state == nil && !force { // a process of its own serves it
-		ctx, cancel := context.WithTimeout(cmd.Context(), forceWait)
-		defer cancel()
-		if err := fuse.Sync(ctx, dir); err != nil {
-			return api.WithHint(err, "it is still mounted; --force unmounts it anyway")
-		}
-		return leave(dir)
-	}
-	if cerr := fuse.Clear(dir); cerr != nil {
-		return cerr
-	}
-	if !errors.Is(err, atoll.ErrNotExist) {
-		a.Hint("its server did not respond, and will mount %s again when it restarts", name)
-	}
-	return nil
-}
-
-// leave unmounts what another process serves, unless it is in use.
-func leave(dir string) error {
-	if err := fuse.Leave(dir); err != nil {
-		return api.WithHint(err, "close what uses it (fuser -m "+dir+"), or add --force")
-	}
-	return nil
-}
-
-// serverHere tells whether the commands' server is on this machine and so may have mounts
-// here. For others neither they nor a credential are needed.
-func (a *App) serverHere() bool {
-	if a.Server == "" {
-		return true
-	}
-	c, err := api.NewClient(a.Server, api.Credential{}, nil)
-	return err != nil || c.Local() // who asks it gets that error
-}
-
-func (a *App) listMounts(cmd *cobra.Command) error {
-	list := &atollv1.ListMountsResponse{}
-	if a.serverHere() {
-		err := a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-			r, err := c.Mounts.ListMounts(ctx, connect.NewRequest(&atollv1.ListMountsRequest{}))
-			if err == nil {
-				list = r.Msg
-			} else if errors.Is(err, atoll.ErrDenied) && !c.Anonymous() { // a user's mounts are not the server's
-				return nil
-			}
-			return err
-		})
-		if err != nil {
-			return err
-		}
-	}
-	for dir, name := range fuse.Mounted() {
-		if !slices.ContainsFunc(list.Mounts, func(m *atollv1.MountInfo) bool { return m.Dir == dir }) {
-			list.Mounts = append(list.Mounts, &atollv1.MountInfo{Name: name, Dir: dir, State: "mounted by another process"})
-		}
-	}
-	return a.Show(list, func() {
-		for _, m := range list.Mounts {
-			what := m.Name
-			if m.Path != "" {
-				what += ":/" + m.Path
-			}
-			fmt.Fprintf(a.Out, "%s on %s (%s)\n", what, m.Dir, m.State)
-		}
-	})
 }

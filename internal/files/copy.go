@@ -11,6 +11,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,6 +21,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/host"
 )
 
 // CopyOptions of a copy. The zero value copies what differs, eight files or pieces at a
@@ -172,8 +174,8 @@ func (c *copier) finishDirs(set func(dirTime) error) error {
 func (c *copier) attrsOf(st os.FileInfo) Attrs {
 	mode := PosixMode(st.Mode())
 	a := Attrs{Mode: &mode, Time: st.ModTime()}
-	if sys, ok := st.Sys().(*syscall.Stat_t); ok && c.o.Owners {
-		a.Owner = &[2]uint32{sys.Uid, sys.Gid}
+	if uid, gid, ok := host.Owner(st); ok && c.o.Owners {
+		a.Owner = &[2]uint32{uid, gid}
 	}
 	return a
 }
@@ -466,7 +468,7 @@ func (c *copier) attrsFrom(e Entry) Attrs {
 
 // setLocal gives a local file or directory its attributes.
 func setLocal(name string, a Attrs) error {
-	if a.Owner != nil {
+	if a.Owner != nil && runtime.GOOS != "windows" { // which has no numeric owners
 		if err := os.Lchown(name, int(a.Owner[0]), int(a.Owner[1])); err != nil {
 			return local(err)
 		}
@@ -532,7 +534,7 @@ func (c *copier) downloadLink(to string, e Entry) error {
 
 // fetch brings a file's bytes into a local one, which may have some already.
 func (c *copier) fetch(ctx context.Context, from, part string, e Entry) (err error) {
-	f, err := os.OpenFile(part, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600)
+	f, err := os.OpenFile(part, os.O_RDWR|os.O_CREATE|host.NoFollow, 0o600)
 	if err != nil {
 		return local(err)
 	}

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"syscall"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
@@ -20,25 +18,25 @@ func kindOf(err error) error {
 		return kindOfPortable(err)
 	}
 	switch errno {
-	case unix.ENOENT, unix.ENOTDIR:
+	case syscall.ENOENT, syscall.ENOTDIR:
 		return atoll.ErrNotExist
-	case unix.EEXIST, unix.ENOTEMPTY:
+	case syscall.EEXIST, syscall.ENOTEMPTY:
 		return atoll.ErrExist
-	case unix.EACCES, unix.EPERM:
+	case syscall.EACCES, syscall.EPERM:
 		return atoll.ErrDenied
-	case unix.ENOSPC, unix.EDQUOT:
+	case syscall.ENOSPC, syscall.EDQUOT:
 		return atoll.ErrNoSpace
-	case unix.EROFS:
+	case syscall.EROFS:
 		return atoll.ErrReadOnly
-	case unix.EFBIG:
+	case syscall.EFBIG:
 		return atoll.ErrTooLarge
-	case unix.EOPNOTSUPP, unix.ENOSYS:
+	case syscall.EOPNOTSUPP, syscall.ENOSYS:
 		return atoll.ErrUnsupported
-	case unix.EBUSY, unix.EAGAIN, unix.EMFILE, unix.ENFILE:
+	case syscall.EBUSY, syscall.EAGAIN, syscall.EMFILE, syscall.ENFILE:
 		return atoll.ErrBusy
-	case unix.EISDIR, unix.ENAMETOOLONG, unix.ELOOP:
+	case syscall.EISDIR, syscall.ENAMETOOLONG, syscall.ELOOP:
 		return atoll.ErrInvalid
-	case unix.EBADF:
+	case syscall.EBADF:
 		return atoll.ErrClosed
 	}
 	return atoll.ErrIO

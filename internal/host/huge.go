@@ -3,9 +3,6 @@ package host
 import (
 	"sync"
 	"sync/atomic"
-	"unsafe"
-
-	"golang.org/x/sys/unix"
 )
 
 // A disk is told of each piece of physical memory that a transfer touches: 256 for a MiB in
@@ -40,18 +37,6 @@ func UseHugePages(bytes int64) int64 {
 		return int64(len(a.mem))
 	}
 	return 0
-}
-
-func mapArena(size int) *arena {
-	raw, err := unix.Mmap(-1, 0, size+hugePage, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
-	if err != nil {
-		return nil
-	}
-	if unix.Madvise(raw, unix.MADV_HUGEPAGE) != nil {
-		_ = unix.Munmap(raw) // nothing of it was touched
-		return nil
-	}
-	return newArena(raw[-uintptr(unsafe.Pointer(&raw[0]))%hugePage:][:size])
 }
 
 func newArena(mem []byte) *arena {

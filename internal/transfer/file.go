@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-
-	"golang.org/x/sys/unix"
+	"runtime"
+	"syscall"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/rbdstream"
@@ -219,6 +219,9 @@ func replaceFile(path string, b []byte) error {
 
 // syncDir makes the names in a file's directory durable.
 func syncDir(path string) error {
+	if runtime.GOOS == "windows" { // which refuses to flush a directory that is open for reading
+		return nil
+	}
 	d, err := os.Open(filepath.Dir(path))
 	if err != nil {
 		return writeErr(path, err)
@@ -249,7 +252,7 @@ func (f *File) Write(p []byte) (int, error) {
 // only a hint: an error shows at the sync.
 func (f *File) startWriteback(pos int64) {
 	if n := pos - f.early; !f.o.NoSync && n >= earlyBytes {
-		_ = unix.SyncFileRange(int(f.f.Fd()), f.early, n, unix.SYNC_FILE_RANGE_WRITE)
+		hintWriteback(f.f, f.early, n)
 		f.early = pos
 	}
 }
@@ -276,7 +279,7 @@ func (f *File) anywhere(size int64) (bool, error) {
 		return false, nil
 	}
 	var err error
-	if f.raw, err = os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", f.f.Fd()), os.O_WRONLY|unix.O_DIRECT, 0); err != nil {
+	if f.raw, err = reopenDirect(f.f); err != nil {
 		return false, nil
 	}
 	// Writes within a file go side by side, those that make it longer do not.
@@ -287,11 +290,11 @@ func (f *File) anywhere(size int64) (bool, error) {
 // passed by, which would copy all that is written and then hold it.
 func (f *File) writeAnywhere(p []byte, off int64) (int64, error) {
 	return dataRuns(p, off, func(p []byte, off int64) error {
-		err := error(unix.EINVAL)
+		err := error(syscall.EINVAL)
 		if (int64(len(p))|off)%atoll.BlockSize == 0 {
 			_, err = f.raw.WriteAt(p, off)
 		}
-		if errors.Is(err, unix.EINVAL) { // not these bytes, or not on this disk
+		if errors.Is(err, syscall.EINVAL) { // not these bytes, or not on this disk
 			_, err = f.f.WriteAt(p, off)
 		}
 		if err != nil {

@@ -11,9 +11,9 @@ import (
 	"io"
 	"os"
 	"sync/atomic"
+	"syscall"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
@@ -124,18 +124,6 @@ func importFile(ctx context.Context, d Disk, f *os.File, size int64, o *Options,
 	return size, outer.Err() // the group's own context is cancelled by now
 }
 
-// nextData returns where data begin at or after off, in steps of blocks.
-func nextData(f *os.File, off, size int64) int64 {
-	at, err := unix.Seek(int(f.Fd()), off, unix.SEEK_DATA)
-	if err == unix.ENXIO {
-		return size
-	}
-	if err != nil {
-		return off
-	}
-	return min(max(off, at&^(atoll.BlockSize-1)), size)
-}
-
 // importStream reads pieces in order and writes them in parallel.
 func importStream(ctx context.Context, d Disk, src io.Reader, size int64, o *Options, data *atomic.Int64) (int64, error) {
 	g, gctx := errgroup.WithContext(ctx)
@@ -243,7 +231,7 @@ func ExportStream(ctx context.Context, d Disk, w io.Writer, o Options) (Result, 
 }
 
 func writeErr(path string, err error) error {
-	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		return fmt.Errorf("write %s: %v: %w", path, err, atoll.ErrNoSpace)
 	}
 	return fmt.Errorf("write %s: %v: %w", path, err, atoll.ErrIO)

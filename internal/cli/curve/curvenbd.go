@@ -179,6 +179,9 @@ func (m *curveMap) mapImage(cmd *cobra.Command, image string) error {
 	if err != nil {
 		return err
 	}
+	if err := atoll.RequireLinux("mapping an image"); err != nil {
+		return err
+	}
 	if os.Getuid() != 0 {
 		return fmt.Errorf("map makes a block device, which only root may: %w", atoll.ErrDenied)
 	}

@@ -79,6 +79,9 @@ func (r *rbdCall) deviceMap() error {
 		return err
 	}
 	return r.with(snapMay, func(_ context.Context, _ *api.Client, s cli.Spec, _ *cli.Image, _ *atollv1.Volume) error {
+		if err := atoll.RequireLinux("mapping an image"); err != nil {
+			return err
+		}
 		if os.Getuid() != 0 {
 			return fail("map failed", syscall.EPERM)
 		}

@@ -2,8 +2,6 @@ package nbd
 
 import (
 	"sync/atomic"
-
-	"golang.org/x/sys/unix"
 )
 
 // A client that sends its next request only after the reply to the last one
@@ -87,7 +85,7 @@ func (l *loner) await(idle bool) {
 		}
 		l.runs = 0
 	}
-	if l.sock.await(unix.Timespec{Nsec: loneWait}) {
+	if l.sock.await(loneWait) {
 		if l.runs > loneRest {
 			l.runs, l.rest = 0, l.rest/2
 		}

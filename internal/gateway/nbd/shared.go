@@ -1,14 +1,7 @@
 package nbd
 
 import (
-	"encoding/binary"
-	"fmt"
-	"net"
 	"sync/atomic"
-
-	"golang.org/x/sys/unix"
-
-	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // A client of the same machine can have what it reads put into memory that it
@@ -42,71 +35,6 @@ type share struct {
 	mem   []byte
 	busy  [shareSlots]atomic.Bool
 	count *atomic.Int32 // of the server's shares
-}
-
-// newShare makes the memory and the file by which the client reaches it. It can
-// neither be written nor cut short there.
-func newShare(count *atomic.Int32) (s *share, fd int, err error) {
-	if count.Add(1) > maxShares {
-		count.Add(-1)
-		return nil, -1, fmt.Errorf("share memory with more than %d clients: %w", maxShares, atoll.ErrBusy)
-	}
-	s = &share{count: count}
-	fd, err = unix.MemfdCreate("nbd", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
-	if err == nil {
-		err = unix.Ftruncate(fd, shareSlots*slotBytes)
-	}
-	if err == nil {
-		s.mem, err = unix.Mmap(fd, 0, shareSlots*slotBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	}
-	if err == nil {
-		_, err = unix.FcntlInt(uintptr(fd), unix.F_ADD_SEALS, unix.F_SEAL_FUTURE_WRITE|unix.F_SEAL_SHRINK|unix.F_SEAL_GROW|unix.F_SEAL_SEAL)
-	}
-	if err != nil {
-		s.free()
-		if fd >= 0 {
-			_ = unix.Close(fd)
-		}
-		return nil, -1, fmt.Errorf("share memory: %w: %w", err, atoll.ErrUnsupported)
-	}
-	return s, fd, nil
-}
-
-// free gives the memory back; no request uses it any more. A nil share is none.
-func (s *share) free() {
-	if s == nil {
-		return
-	}
-	if s.mem != nil {
-		_ = unix.Munmap(s.mem)
-	}
-	s.count.Add(-1)
-}
-
-// optionShare gives a client of this machine memory to read.
-func (c *conn) optionShare(data []byte) error {
-	u, ok := c.raw.Conn.(*net.UnixConn)
-	switch {
-	case len(data) > 0:
-		return c.replyError(optShare, repInvalid, "this option takes no data")
-	case !ok || c.tls:
-		return c.replyError(optShare, repPolicy, "memory is shared over plain Unix sockets only")
-	case !c.neg.structured || c.share != nil:
-		return c.replyError(optShare, repInvalid, "memory is shared once, after STRUCTURED_REPLY")
-	}
-	s, fd, err := newShare(&c.s.shares)
-	if err != nil {
-		return c.replyFailure(optShare, err)
-	}
-	defer unix.Close(fd)
-	c.share = s
-	out := appendReply(nil, optShare, repShare, 8)
-	out = binary.BigEndian.AppendUint32(out, shareSlots)
-	out = binary.BigEndian.AppendUint32(out, slotBytes)
-	if n, _, err := u.WriteMsgUnix(out, unix.UnixRights(fd), nil); err != nil || n < len(out) {
-		return fmt.Errorf("share memory: %d of %d bytes sent: %w", n, len(out), err)
-	}
-	return c.reply(optShare, repAck, nil)
 }
 
 // take turns a request for a read into the share into a READ with its place

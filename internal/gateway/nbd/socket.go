@@ -1,3 +1,5 @@
+//go:build linux
+
 package nbd
 
 import (
@@ -238,7 +240,8 @@ func pollFor(fd int, events int16, limit *unix.Timespec) bool {
 
 // await waits a moment for something to read, off the poller, and reports
 // whether it came.
-func (s *socket) await(limit unix.Timespec) bool {
+func (s *socket) await(nanoseconds int64) bool {
+	limit := unix.NsecToTimespec(nanoseconds)
 	return pollFor(s.way.Load().fd, unix.POLLIN, &limit)
 }
 

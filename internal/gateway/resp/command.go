@@ -493,11 +493,11 @@ func (s *Server) open(user, name string, create bool) (opened, error) {
 // Numbered reports whether a name is one of those that SELECT's numbers mean, which
 // are made when they are first written to: db0 to db15.
 func Numbered(name string) bool {
-	return len(name) <= 4 && strings.HasPrefix(name, "db") && number(name[2:]) >= 0
+	return atoll.IsNumberedDatabase(name)
 }
 
 // databases is how many numbers SELECT takes.
-const databases = 16
+const databases = atoll.NumberedDatabases
 
 // number reads the number of a database, -1 if it is none.
 func number(s string) int {

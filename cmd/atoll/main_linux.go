@@ -1,0 +1,32 @@
+package main
+
+import (
+	"context"
+	"os"
+	"runtime"
+
+	"github.com/spf13/cobra"
+
+	"github.com/atollstore/atoll/internal/cli"
+	"github.com/atollstore/atoll/internal/server"
+)
+
+// raiseProcs gives the process as many threads as a server wants.
+func raiseProcs() {
+	if runtime.GOMAXPROCS(0) < server.Procs() && os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(server.Procs())
+	}
+}
+
+// runMountHelper mounts if mount(8) has called this program, and reports whether it has.
+func runMountHelper(ctx context.Context, app *cli.App, root *cobra.Command) (code int, ok bool) {
+	if !cli.IsMountHelper(os.Args[0]) {
+		return 0, false
+	}
+	return cli.RunMountHelper(ctx, app, root, os.Args[1:]), true
+}
+
+// serverCommands returns the commands that run a server or open its data.
+func serverCommands(app *cli.App) []*cobra.Command {
+	return []*cobra.Command{serverCommand(), holderCommand(), demoCommand(app), app.CheckCommand(checkOffline), app.ClusterCommand(restoreCluster)}
+}

@@ -1,0 +1,19 @@
+package atoll
+
+import (
+	"strconv"
+	"strings"
+)
+
+// NumberedDatabases is how many numbers Redis's SELECT takes.
+const NumberedDatabases = 16
+
+// IsNumberedDatabase reports whether a name is one of db0 to db15, which those numbers mean.
+func IsNumberedDatabase(name string) bool {
+	digits, ok := strings.CutPrefix(name, "db")
+	if !ok || len(digits) == 0 || len(digits) > 2 || digits[0] < '0' || digits[0] > '9' {
+		return false
+	}
+	n, err := strconv.Atoi(digits)
+	return err == nil && n < NumberedDatabases && strconv.Itoa(n) == digits
+}

@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"fmt"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/cli/client"
+)
+
+// machineFindings looks at what the machine offers, and at the disk of a directory.
+func machineFindings(dir string) []*atollv1.Finding {
+	return append([]*atollv1.Finding{fsyncFinding(dir), spaceFinding(dir)}, hostFindings()...)
+}
+
+// hostFindings looks at what the machine offers besides disks.
+func hostFindings() []*atollv1.Finding {
+	return []*atollv1.Finding{filesFinding(), clockFinding(), attachFinding()}
+}
+
+func spaceFinding(dir string) *atollv1.Finding {
+	var st unix.Statfs_t
+	if err := unix.Statfs(dir, &st); err != nil {
+		return &atollv1.Finding{Level: "warn", What: fmt.Sprintf("free space in %s: %v", dir, err)}
+	}
+	free := int64(st.Bavail) * st.Bsize
+	what := fmt.Sprintf("free space in %s: %s", dir, client.FormatSize(free))
+	if free < 1<<30 {
+		return &atollv1.Finding{Level: "warn", What: what, Fix: "free at least 1 GiB"}
+	}
+	return &atollv1.Finding{Level: "ok", What: what}
+}
+
+func filesFinding() *atollv1.Finding {
+	var r syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &r); err != nil {
+		return &atollv1.Finding{Level: "warn", What: "open files limit: " + err.Error()}
+	}
+	what := fmt.Sprintf("open files limit: %d", r.Max)
+	if r.Max < 4096 {
+		return &atollv1.Finding{Level: "warn", What: what, Fix: "raise it: ulimit -n 65536, or LimitNOFILE= in the systemd unit"}
+	}
+	return &atollv1.Finding{Level: "ok", What: what}
+}

@@ -1,0 +1,11 @@
+package host
+
+import (
+	"os"
+)
+
+// NoFollow is no flag here: Windows has none that refuses a symbolic link.
+const NoFollow = 0
+
+// Owner reports that files have no numeric user and group here.
+func Owner(os.FileInfo) (uid, gid uint32, ok bool) { return 0, 0, false }
