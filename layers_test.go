@@ -115,6 +115,7 @@ var foreign = map[string][]string{
 	"go.etcd.io/etcd":               {"internal/kv"},
 	"github.com/cockroachdb/pebble": {"internal/medium/pebblefs", "internal/medium/fs", "internal/medium/db"},
 	"github.com/hanwen/go-fuse":     {"internal/gateway/blockdev", "internal/gateway/fuse", "bench/files"},
+	"golang.org/x/net/webdav":       {"internal/gateway/http"},
 	"github.com/spf13/cobra":        {"internal/cli", "internal/cli/client", "internal/cli/rbd", "internal/cli/curve", "cmd/atoll"},
 }
 

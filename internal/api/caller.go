@@ -97,11 +97,16 @@ func identify(o Options, in *sessions, local bool, next http.Handler) http.Handl
 		who, err := callerOf(o, in, local, r)
 		open := r.URL.Path == "/healthz" || r.URL.Path == "/metrics" || r.URL.Path == atollv1connect.ClusterServiceJoinProcedure
 		if err != nil && !open {
-			o.Backend.Noted(r.Context(), Call{What: "call", Peer: r.RemoteAddr, Err: err})
+			asksFirst := isFileClient(r)
+			if !asksFirst || r.Header.Get("Authorization") != "" {
+				o.Backend.Noted(r.Context(), Call{What: "call", Peer: r.RemoteAddr, Err: err})
+			}
 			w.Header().Set("Content-Type", "application/json")
 			w.Header().Set("WWW-Authenticate", "Bearer")
 			if strings.Contains(r.Header.Get("Accept"), "text/html") { // so that a browser asks its user
-				w.Header().Set("WWW-Authenticate", `Basic realm="Atoll", charset="UTF-8"`)
+				w.Header().Set("WWW-Authenticate", basicChallenge)
+			} else if asksFirst {
+				w.Header()["Www-Authenticate"] = []string{basicChallenge, "Bearer"}
 			}
 			status, code := http.StatusUnauthorized, "unauthenticated"
 			if errors.Is(err, atoll.ErrTimeout) || errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrUnreachable) {
@@ -119,6 +124,16 @@ func identify(o Options, in *sessions, local bool, next http.Handler) http.Handl
 		}
 		next.ServeHTTP(w, r.WithContext(WithCaller(r.Context(), who)))
 	})
+}
+
+const basicChallenge = `Basic realm="Atoll", charset="UTF-8"`
+
+// isFileClient reports whether a request is one for files from a program such as wget or a WebDAV
+// client, which sends a password only after a challenge. A page's requests must get none, or the
+// browser would open its own dialog over the console.
+func isFileClient(r *http.Request) bool {
+	forFiles := strings.HasPrefix(r.URL.Path+"/", "/fs/") || r.URL.Path == "/" && (r.Method == http.MethodOptions || r.Method == "PROPFIND")
+	return forFiles && r.Header.Get("Sec-Fetch-Site") == "" && !strings.HasPrefix(r.Header.Get("Authorization"), bearer)
 }
 
 func callerOf(o Options, in *sessions, local bool, r *http.Request) (Caller, error) {

@@ -157,7 +157,11 @@ func (f *Mounts) Start(_ context.Context, env *frontend.Env) error {
 	f.restore()
 	env.Media.SetMounts(f.of)
 	env.Listen.HandlePeers(ALPN, f.serveRemote)
-	env.Route(api.Mount{Path: files.Prefix, Known: f.handler()})
+	handler := f.handler()
+	// Windows asks every level of an address whether it is WebDAV, and without the last slash.
+	for _, pattern := range []string{files.Prefix, "OPTIONS /fs", "PROPFIND /fs", "OPTIONS /{$}", "PROPFIND /{$}"} {
+		env.Route(api.Mount{Path: pattern, Known: handler})
+	}
 	return nil
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -51,6 +50,7 @@ const (
 type held struct {
 	name string
 	fs   *fs.FS
+	id   atoll.MediumID
 }
 
 type heldKey struct{}
@@ -62,7 +62,11 @@ func (d *fileDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		d.mount(w, r)
 		return
 	}
-	name, err := d.target(r)
+	r, names, err := d.web.Resolve(r)
+	var name string
+	if err == nil {
+		name, err = d.target(r, names)
+	}
 	var local *route.Local
 	var remote *route.Remote
 	if name != "" {
@@ -70,7 +74,7 @@ func (d *fileDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if local != nil {
 		defer local.Leave()
-		r = r.WithContext(context.WithValue(r.Context(), heldKey{}, held{name, local.Tenant.(*fs.FS)}))
+		r = r.WithContext(context.WithValue(r.Context(), heldKey{}, held{name, local.Tenant.(*fs.FS), local.Rec.ID}))
 	}
 	switch {
 	case err != nil:
@@ -96,18 +100,8 @@ func hops(r *http.Request) int {
 
 // target returns the file system whose primary must answer a request, "" if any server can: a
 // version is read anywhere. It fails if the request names another user's file system besides.
-func (d *fileDoor) target(r *http.Request) (target string, err error) {
-	var names []string
-	for _, address := range []string{r.URL.EscapedPath(), r.Header.Get("Destination")} {
-		u, err := url.Parse(address)
-		if err != nil || address == "" {
-			continue
-		}
-		name, _, err := files.Parse(u.EscapedPath())
-		if err != nil {
-			continue
-		}
-		names = append(names, name)
+func (d *fileDoor) target(r *http.Request, names []string) (target string, err error) {
+	for _, name := range names {
 		if route.ActionFor(name) == auth.Write && r.Method != http.MethodOptions {
 			target = name
 		}
@@ -144,7 +138,7 @@ func request(ctx context.Context, name string, act auth.Action) route.Request {
 // VisitFiles implements webfiles.Backend.
 func (d *fileDoor) VisitFiles(ctx context.Context, name string, write bool) (webfiles.Stay, error) {
 	if h, ok := ctx.Value(heldKey{}).(held); ok && h.name == name {
-		return webfiles.Stay{FS: h.fs, Leave: func() {}}, nil
+		return webfiles.Stay{FS: h.fs, Leave: func() {}, ID: h.id}, nil
 	}
 	act := auth.Read
 	if write {
@@ -154,7 +148,7 @@ func (d *fileDoor) VisitFiles(ctx context.Context, name string, write bool) (web
 	if err != nil {
 		return webfiles.Stay{}, err
 	}
-	return webfiles.Stay{FS: local.Tenant.(*fs.FS), Leave: local.Leave}, nil
+	return webfiles.Stay{FS: local.Tenant.(*fs.FS), Leave: local.Leave, ID: local.Rec.ID}, nil
 }
 
 // FileSystems implements webfiles.Backend.
@@ -167,6 +161,18 @@ func (d *fileDoor) FileSystems(ctx context.Context) ([]webfiles.Medium, error) {
 		}
 	})
 	return out, err
+}
+
+// IsFileSystem implements webfiles.Backend.
+func (d *fileDoor) IsFileSystem(ctx context.Context, name string) (bool, error) {
+	_, err := d.router.Find(ctx, request(ctx, name, auth.Read))
+	switch {
+	case err == nil, errors.Is(err, atoll.ErrDenied):
+		return true, nil
+	case errors.Is(err, atoll.ErrNotExist), errors.Is(err, atoll.ErrInvalid):
+		return false, nil
+	}
+	return false, err
 }
 
 // FileVersions implements webfiles.Backend.

@@ -93,6 +93,9 @@ func (q *request) again(p *place) (err error) {
 	if p.got = err == nil; !p.got && err != fs.ErrNotExist {
 		return err
 	}
+	if err := q.checkLocks(q.id, q); err != nil {
+		return err
+	}
 	return q.expects(*p)
 }
 

@@ -34,6 +34,9 @@ func (q *request) copy() error {
 	to.name, to.path, to.f = name, path, stay.FS
 	to.c = stay.FS.Attach(fs.ClientOptions{Hold: true})
 	defer to.c.Close()
+	if err := q.checkLocks(stay.ID, &to); err != nil {
+		return to.about(path, err)
+	}
 	dir, base := parent(path)
 	p := place{dir: fs.Root, attr: fs.Attr{Ino: fs.Root, Mode: syscall.S_IFDIR}, got: true}
 	if path != "" {
@@ -85,6 +88,7 @@ func (q *request) outside(other, dir uint64) error {
 type transfer struct {
 	from, to *request
 	within   bool // both are states of one file system that is open once
+	shallow  bool // a directory is copied without its contents
 	buf      []byte
 	made     map[uint64]uint64 // copies of files with several names
 }
@@ -195,6 +199,9 @@ func (t *transfer) dir(a *fs.Attr, p place, m fs.Make, set fs.Set) error {
 		if p.attr, err = t.to.c.Make(p.dir, p.name, m); err != nil {
 			return err
 		}
+	}
+	if t.shallow {
+		return t.attributes(a.Ino, p.attr.Ino, set)
 	}
 	err := t.from.children(a.Ino, func(ch child) error {
 		in, err := t.to.c.Lookup(p.attr.Ino, ch.name)

@@ -7,7 +7,15 @@
 //	            people or as JSON lines; with a query: stat, list, sums, usage, diff
 //	PUT         a whole file, at one moment and durable; with Atoll-Type a link
 //	PATCH       a piece of a file (Content-Range), or attributes
-//	MKCOL MOVE COPY DELETE as in WebDAV
+//	MKCOL MOVE COPY DELETE
+//	PROPFIND PROPPATCH LOCK UNLOCK OPTIONS
+//
+// # WebDAV
+//
+// The HTTP API has addresses with a colon, /fs/NAME:/PATH, and gives PUT, MKCOL, MOVE, COPY and
+// DELETE other statuses and effects than RFC 4918: its DELETE removes no tree unasked, and its
+// COPY merges. Plain addresses, /fs/NAME/PATH, and programs that speak only WebDAV get those of
+// the RFC. Locks are in the primary's memory, and bind all requests but no mounts.
 //
 // Who calls has rights by the medium, not by the file: the owner of a file system may
 // do everything in it. New files belong to whom their directory belongs to. Only

@@ -21,6 +21,7 @@ import (
 type Stay struct {
 	FS    *fs.FS
 	Leave func()
+	ID    atoll.MediumID
 }
 
 // Medium is what a list of file systems tells of one.
@@ -42,6 +43,9 @@ type Backend interface {
 	VisitFiles(ctx context.Context, name string, write bool) (Stay, error)
 	// FileSystems lists those that the caller may use.
 	FileSystems(ctx context.Context) ([]Medium, error)
+	// IsFileSystem reports whether a name is that of a file system, or of a medium that the
+	// caller may not use.
+	IsFileSystem(ctx context.Context, name string) (bool, error)
 	// FileVersions lists the versions of a file system, the newest first.
 	FileVersions(ctx context.Context, name string) ([]Version, error)
 }
@@ -53,6 +57,7 @@ type Gateway struct {
 	memory *budget.Share
 
 	turns turns
+	locks lockTable
 }
 
 var _ nethttp.Handler = (*Gateway)(nil)
@@ -75,6 +80,11 @@ type request struct {
 	path string
 	f    *fs.FS
 	c    *fs.Client
+	id   atoll.MediumID
+
+	to    address // of MOVE and COPY
+	plain bool    // its address has no colon
+	dav   bool    // its method has WebDAV's meaning
 
 	claim *budget.Claim // for its buffers
 }
@@ -96,37 +106,62 @@ func (g *Gateway) ServeHTTP(w nethttp.ResponseWriter, r *nethttp.Request) {
 }
 
 func (g *Gateway) serve(w nethttp.ResponseWriter, r *nethttp.Request) error {
-	if r.URL.Path == files.Prefix {
-		return g.media(w, r)
-	}
-	name, path, err := files.Parse(r.URL.EscapedPath())
+	found, err := g.addressesOf(r)
 	if err != nil {
 		return err
+	}
+	at := found.source
+	dav := wantsWebDAV(r, at) || r.Method == "PROPFIND"
+	top := len(r.URL.Path) <= len(files.Prefix) // Windows also asks for "/fs" and "/"
+	switch {
+	case r.Method == nethttp.MethodOptions && (top || at.err == nil):
+		options(w, at.name)
+		return nil
+	case top && (r.Method == "PROPFIND" || dav && r.Method == "MKCOL"):
+		return g.aboveFileSystems(w, r, nil)
+	case top:
+		return g.media(w, r)
+	case at.err != nil:
+		return at.err
 	}
 	claim := g.memory.Claim()
 	defer claim.Release()
-	q := &request{Gateway: g, w: w, r: r, ctx: r.Context(), name: name, path: path, claim: &claim}
+	q := &request{Gateway: g, w: w, r: r, ctx: r.Context(), name: at.name, path: at.path, claim: &claim, to: found.destination, plain: at.plain, dav: dav}
 	do, write := q.method()
 	if do == nil {
-		w.Header().Set("Allow", "GET, HEAD, PUT, PATCH, DELETE, MKCOL, MOVE, COPY, OPTIONS")
-		if r.Method == nethttp.MethodOptions {
-			return nil
-		}
+		w.Header().Set("Allow", allowedMethods)
 		return fmt.Errorf("method %s: %w", r.Method, atoll.ErrUnsupported)
 	}
-	stay, err := g.b.VisitFiles(q.ctx, name, write)
-	if err != nil {
+	if err := q.davRefusal(); err != nil {
+		return err
+	}
+	stay, err := g.b.VisitFiles(q.ctx, q.name, write)
+	if dav && !at.plain && (errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid)) {
+		return g.aboveFileSystems(w, r, err)
+	} else if err != nil {
 		return err
 	}
 	defer stay.Leave()
-	q.f = stay.FS
+	q.f, q.id = stay.FS, stay.ID
 	q.c = stay.FS.Attach(fs.ClientOptions{Hold: true})
 	defer q.c.Close()
-	return do()
+	if write && r.Method != "UNLOCK" && r.Method != "LOCK" { // before a body is sent in vain
+		if err := q.checkLocks(q.id, q); err != nil {
+			return q.about(q.path, err)
+		}
+	}
+	if err := do(); err != nil {
+		return q.davStatus(err)
+	}
+	q.releaseRemoved()
+	return nil
 }
 
 // method finds what a request asks for, and whether that changes the file system.
 func (q *request) method() (do func() error, write bool) {
+	if do, write = q.davMethod(); do != nil {
+		return do, write
+	}
 	query := q.r.URL.Query()
 	switch q.r.Method {
 	case nethttp.MethodGet, nethttp.MethodHead:
@@ -232,6 +267,9 @@ func kindStatuses() []kindStatus {
 
 // status returns the status for an error.
 func status(err error) int {
+	if e := (statusError{}); errors.As(err, &e) {
+		return e.code
+	}
 	for _, row := range kindStatuses() {
 		if errors.Is(err, row.kind) {
 			return row.code

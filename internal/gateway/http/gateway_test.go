@@ -43,9 +43,9 @@ func (s *shelf) VisitFiles(_ context.Context, name string, write bool) (Stay, er
 	leave := func() {}
 	switch {
 	case name == "now":
-		return Stay{s.now, leave}, nil
+		return Stay{FS: s.now, Leave: leave, ID: 1}, nil
 	case name == "now@old" && !write:
-		return Stay{s.old, leave}, nil
+		return Stay{FS: s.old, Leave: leave, ID: 1}, nil
 	case name == "now@old":
 		return Stay{}, atoll.ErrReadOnly
 	}
@@ -55,6 +55,8 @@ func (s *shelf) VisitFiles(_ context.Context, name string, write bool) (Stay, er
 func (s *shelf) FileSystems(context.Context) ([]Medium, error) {
 	return []Medium{{"now", time.Now()}}, nil
 }
+
+func (s *shelf) IsFileSystem(_ context.Context, name string) (bool, error) { return name == "now", nil }
 
 func (s *shelf) FileVersions(context.Context, string) ([]Version, error) {
 	return []Version{{Name: "old", Time: time.Now(), Memo: "first"}}, nil

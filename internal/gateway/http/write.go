@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	nethttp "net/http"
-	"net/url"
 	"path"
 	"strconv"
 	"strings"
@@ -225,7 +224,7 @@ func (q *request) putFile(p *place, a attrs) error {
 	if err != nil {
 		return err
 	}
-	if err := q.receive(in.Ino, 0, -1); err != nil {
+	if err := q.receive(in.Ino, 0, q.announcedLength()); err != nil {
 		return err
 	}
 	if err := q.apply(in.Ino, a); err != nil {
@@ -235,6 +234,9 @@ func (q *request) putFile(p *place, a attrs) error {
 		return err
 	}
 	return q.change(p, func() error {
+		if err := q.keepProperties(*p, in.Ino); err != nil {
+			return err
+		}
 		if !p.got {
 			if _, err := q.c.Link(in.Ino, p.dir, p.name); err != fs.ErrExist {
 				return err
@@ -439,12 +441,7 @@ func (q *request) makeDir() error {
 
 // destination reads where MOVE and COPY lead.
 func (q *request) destination() (name, path string, err error) {
-	header := q.r.Header.Get("Destination")
-	u, err := url.Parse(header)
-	if err != nil || header == "" {
-		return "", "", invalid("Destination", header)
-	}
-	return files.Parse(u.EscapedPath())
+	return q.to.name, q.to.path, q.to.err
 }
 
 // move answers MOVE: a rename in the file system.
@@ -503,11 +500,14 @@ func (q *request) delete() error {
 	if err == nil && p.name == "" {
 		err = q.about(q.path, fmt.Errorf("the root cannot be removed: %w", atoll.ErrInvalid))
 	}
+	if err == nil {
+		err = q.wholeTree(p)
+	}
 	if err != nil {
 		return err
 	}
 	err = q.change(&p, func() error {
-		if p.got && p.attr.IsDir() && q.r.URL.Query().Has("all") {
+		if p.got && p.attr.IsDir() && (q.dav || q.r.URL.Query().Has("all")) {
 			if err := q.clear(p.attr.Ino); err != nil {
 				return err
 			}

@@ -1,0 +1,105 @@
+package http
+
+import (
+	"context"
+	nethttp "net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/files"
+)
+
+// maxNameElements bounds the lookups for an address without a colon: so many of its first
+// elements may be the name of the file system.
+const maxNameElements = 16
+
+// address is what the path of a URL names.
+type address struct {
+	name  string // NAME or NAME@VERSION
+	path  string
+	plain bool  // no colon is between the two: /fs/NAME/PATH
+	err   error // why it names nothing
+}
+
+// addresses are those of one request.
+type addresses struct{ source, destination address }
+
+type addressesKey struct{}
+
+// Resolve returns the file systems, or versions, that a request names: that of its URL, and then
+// that of its Destination. Serving the returned request does not look them up again.
+func (g *Gateway) Resolve(r *nethttp.Request) (_ *nethttp.Request, names []string, err error) {
+	found, err := g.addressesOf(r)
+	for _, a := range []address{found.source, found.destination} {
+		if err == nil && a.err == nil {
+			names = append(names, a.name)
+		}
+	}
+	return r.WithContext(context.WithValue(r.Context(), addressesKey{}, found)), names, err
+}
+
+func (g *Gateway) addressesOf(r *nethttp.Request) (found addresses, err error) {
+	if found, ok := r.Context().Value(addressesKey{}).(addresses); ok {
+		return found, nil
+	}
+	if found.source, err = g.resolve(r.Context(), r.URL.EscapedPath()); err != nil {
+		return found, err
+	}
+	header := r.Header.Get("Destination")
+	if u, bad := url.Parse(header); bad != nil || header == "" {
+		found.destination.err = invalid("Destination", header)
+	} else {
+		found.destination, err = g.resolve(r.Context(), u.EscapedPath())
+	}
+	return found, err
+}
+
+// resolve splits an escaped path. No medium's name continues another's, so the first elements
+// that name a file system end the name, whatever colons follow.
+func (g *Gateway) resolve(ctx context.Context, escaped string) (address, error) {
+	rest, _ := strings.CutPrefix(escaped, files.Prefix)
+	for end, tried := 0, 0; tried < maxNameElements; tried++ {
+		slash := strings.IndexByte(rest[end:], '/')
+		if slash <= 0 {
+			break
+		}
+		end += slash + 1
+		name, err := url.PathUnescape(rest[:end-1])
+		if err != nil || strings.HasSuffix(name, ":") {
+			break
+		}
+		medium, _, _ := strings.Cut(name, "@")
+		if is, err := g.b.IsFileSystem(ctx, medium); err != nil {
+			return address{}, err
+		} else if is {
+			a := address{plain: true}
+			a.name, a.path, a.err = files.Parse(files.Address(name, "") + rest[end:])
+			return a, nil
+		}
+	}
+	var a address
+	a.name, a.path, a.err = files.Parse(escaped)
+	return a, nil
+}
+
+// pathOf returns the path that a URL has in the address's file system, in either spelling.
+func (a address) pathOf(link string) (string, bool) {
+	u, err := url.Parse(link)
+	if err != nil || a.err != nil {
+		return "", false
+	}
+	rest, ok := strings.CutPrefix(u.Path, files.Prefix+a.name)
+	rest = strings.TrimPrefix(rest, ":")
+	return files.Clean(rest), ok && (rest == "" || rest[0] == '/')
+}
+
+// webDAVProducts are parts of the User-Agent of programs that speak only WebDAV.
+var webDAVProducts = []string{"neon/", "rclone/", "webdav", "davfs2/", "davclnt", "gvfs/", "cyberduck/", "winscp/"}
+
+// wantsWebDAV reports whether a request gets WebDAV's meaning where the HTTP API has another,
+// as for the DELETE of a directory that is not empty. The API has no plain addresses.
+func wantsWebDAV(r *nethttp.Request, a address) bool {
+	agent := strings.ToLower(r.UserAgent())
+	return a.plain || slices.ContainsFunc(webDAVProducts, func(p string) bool { return strings.Contains(agent, p) })
+}

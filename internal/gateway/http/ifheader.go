@@ -1,0 +1,65 @@
+package http
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// maxConditions bounds the header If.
+const maxConditions = 256
+
+// condition says that a resource has a lock or an entity tag, or that it has not.
+type condition struct {
+	not         bool
+	token, etag string // one of them
+}
+
+// conditionList holds if all its conditions do.
+type conditionList struct {
+	resource   string // a URL; empty for that of the request
+	conditions []condition
+}
+
+// parseIf reads the header If (RFC 4918, 10.4), which holds if one of its lists does.
+func parseIf(header string) (lists []conditionList, err error) {
+	bad := invalid("If", header)
+	var resource string
+	var inList, not, pending bool // pending: a resource has no list yet
+	count := 0
+	for rest := strings.TrimSpace(header); rest != ""; rest = strings.TrimSpace(rest) {
+		switch c := rest[0]; {
+		case c == '(' && !inList:
+			lists, inList, pending, rest = append(lists, conditionList{resource: resource}), true, false, rest[1:]
+		case c == ')' && inList && !not && len(lists[len(lists)-1].conditions) > 0:
+			inList, rest = false, rest[1:]
+		case inList && !not && len(rest) >= 3 && strings.EqualFold(rest[:3], "not"):
+			not, rest = true, rest[3:]
+		case c == '<' && !pending || c == '[' && inList:
+			end, next := ">", condition{not: not}
+			text := &next.token
+			if c == '[' {
+				end, text = "]", &next.etag
+			}
+			var closed bool
+			if *text, rest, closed = strings.Cut(rest[1:], end); !closed || *text == "" {
+				return nil, bad
+			}
+			if count++; count > maxConditions {
+				return nil, fmt.Errorf("the header If has more than %d conditions: %w", maxConditions, atoll.ErrTooLarge)
+			}
+			if not = false; inList {
+				lists[len(lists)-1].conditions = append(lists[len(lists)-1].conditions, next)
+			} else {
+				resource, pending = next.token, true
+			}
+		default:
+			return nil, bad
+		}
+	}
+	if inList || pending {
+		return nil, bad
+	}
+	return lists, nil
+}
