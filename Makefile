@@ -14,7 +14,8 @@ build:            ## the static binary, bin/atoll
 clients:          ## the client commands for macOS and Windows, in bin/SYSTEM-ARCH; "lint" checks their types
 	for target in darwin-arm64 darwin-amd64 windows-amd64; do \
 	  export GOOS=$${target%-*} GOARCH=$${target#*-}; \
-	  $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/$$target/ . ./cbd ./mimei ./cmd/atoll || exit; \
+	  $(GO) build -trimpath . ./cbd ./mimei || exit; \
+	  $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/$$target/ ./cmd/atoll || exit; \
 	done
 
 demo: build       ## the main job end to end on real data; needs no root
@@ -30,7 +31,8 @@ test:             ## the tests, but for the longest
 test-short:       ## the quick tests; installs nothing
 	@GO=$(GO) bash scripts/test.sh short
 
-test-long: packages ## every test at its full size
+test-long:        ## every test at its full size
+	@ATOLL_LONG=1 bash scripts/packages.sh
 	@GO=$(GO) bash scripts/test.sh long
 
 compile:          # what the tests need, while packages are installed; "build" shares nothing with them

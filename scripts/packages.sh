@@ -6,7 +6,8 @@ set -euo pipefail
 want=(iproute2 nftables nbdkit libnbd-bin python3-libnbd nbd-client fio qemu-utils e2fsprogs xfsprogs fuse3 jq
   qemu-system-x86 busybox-static linux-image-cloud-amd64 gcc libc6-dev curl
   git rsync sqlite3 postgresql chromium-headless-shell ceph-mon ceph-osd ceph-common redis-server redis-tools
-  python3-redis nodejs node-redis)
+  python3-redis nodejs node-redis litmus cadaver)
+[ -z "${ATOLL_LONG:-}" ] || want+=(rclone)
 
 # missing lists the packages that are not there, whole.
 missing() {

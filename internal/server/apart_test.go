@@ -42,6 +42,7 @@ func TestUsersAreApart(t *testing.T) {
 	t.Run("limits", a.limits)
 	t.Run("passwords", a.passwords)
 	t.Run("files", a.files)
+	t.Run("WebDAV", a.webDAV)
 }
 
 func (a *apart) login(t *testing.T, user, password string) *api.Client {

@@ -3,10 +3,12 @@ package files
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -173,6 +175,35 @@ func (d *fileDoor) IsFileSystem(ctx context.Context, name string) (bool, error) 
 		return false, nil
 	}
 	return false, err
+}
+
+// KeepOpen implements webfiles.Backend.
+func (d *fileDoor) KeepOpen(ctx context.Context, id atoll.MediumID, closed func()) (release func(), err error) {
+	if d.mounts.ctx.Err() != nil {
+		return nil, fmt.Errorf("the server is stopping: %w", atoll.ErrUnavailable)
+	}
+	q := request(ctx, "", auth.Write)
+	q.ID = id
+	local, _, err := d.router.Open(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	released := make(chan struct{})
+	release = sync.OnceFunc(func() {
+		close(released)
+		local.Leave()
+	})
+	d.mounts.wg.Go(func() {
+		select {
+		case <-released:
+			return
+		case <-local.Ended:
+		case <-d.mounts.ctx.Done():
+		}
+		closed()
+		release()
+	})
+	return release, nil
 }
 
 // FileVersions implements webfiles.Backend.

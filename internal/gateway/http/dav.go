@@ -343,7 +343,7 @@ func (g *Gateway) aboveFileSystems(w nethttp.ResponseWriter, r *nethttp.Request,
 		}
 		dir := files.Clean(strings.TrimPrefix(r.URL.Path+"/", files.Prefix))
 		if r.URL.Path == "/" {
-			dir, list = "", []Medium{{Name: strings.Trim(files.Prefix, "/")}}
+			dir, list = "", []Medium{{Name: strings.Trim(files.Prefix, "/"), Created: time.Unix(0, 0)}}
 		}
 		tree, found := namesTree(dir, list)
 		switch {
@@ -356,8 +356,8 @@ func (g *Gateway) aboveFileSystems(w nethttp.ResponseWriter, r *nethttp.Request,
 			return api.WithHint(fmt.Errorf("%q is in no file system: %w", r.URL.Path, atoll.ErrDenied), `create one with "atoll fs create"`)
 		}
 	}
-	if errors.Is(missing, atoll.ErrInvalid) { // such as a name that ends in a slash
-		return statusError{nethttp.StatusNotFound, missing}
+	if !strings.Contains(r.URL.Path, ":") { // where the name ends is not known
+		return api.WithHint(fmt.Errorf("file system of %q: %w", r.URL.Path, atoll.ErrNotExist), `"atoll fs ls" lists those that exist`)
 	}
 	return missing
 }

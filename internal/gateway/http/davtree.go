@@ -150,6 +150,7 @@ func (q *request) serveTree(tree *davTree, depth string, body []byte) error {
 	r := q.r.Clone(q.ctx)
 	r.Header, r.Body = nethttp.Header{"Depth": {depth}}, io.NopCloser(bytes.NewReader(body))
 	tree.url = path.Clean(r.URL.Path)
+	tree.self.name = path.Base(tree.url)
 	var refused error
 	w := &multistatus{q: q, tree: tree}
 	h := webdav.Handler{FileSystem: tree, LockSystem: webdav.NewMemLS(), Logger: func(_ *nethttp.Request, err error) { refused = err }}

@@ -46,6 +46,9 @@ type Backend interface {
 	// IsFileSystem reports whether a name is that of a file system, or of a medium that the
 	// caller may not use.
 	IsFileSystem(ctx context.Context, name string) (bool, error)
+	// KeepOpen keeps the file system of a request open at this server until release is called, which
+	// may be repeated. If it has to close before, closed is called.
+	KeepOpen(ctx context.Context, id atoll.MediumID, closed func()) (release func(), err error)
 	// FileVersions lists the versions of a file system, the newest first.
 	FileVersions(ctx context.Context, name string) ([]Version, error)
 }
@@ -82,9 +85,8 @@ type request struct {
 	c    *fs.Client
 	id   atoll.MediumID
 
-	to    address // of MOVE and COPY
-	plain bool    // its address has no colon
-	dav   bool    // its method has WebDAV's meaning
+	to  address // of MOVE and COPY
+	dav bool    // its method has WebDAV's meaning
 
 	claim *budget.Claim // for its buffers
 }
@@ -126,7 +128,7 @@ func (g *Gateway) serve(w nethttp.ResponseWriter, r *nethttp.Request) error {
 	}
 	claim := g.memory.Claim()
 	defer claim.Release()
-	q := &request{Gateway: g, w: w, r: r, ctx: r.Context(), name: at.name, path: at.path, claim: &claim, to: found.destination, plain: at.plain, dav: dav}
+	q := &request{Gateway: g, w: w, r: r, ctx: r.Context(), name: at.name, path: at.path, claim: &claim, to: found.destination, dav: dav}
 	do, write := q.method()
 	if do == nil {
 		w.Header().Set("Allow", allowedMethods)

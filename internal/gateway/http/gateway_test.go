@@ -58,6 +58,10 @@ func (s *shelf) FileSystems(context.Context) ([]Medium, error) {
 
 func (s *shelf) IsFileSystem(_ context.Context, name string) (bool, error) { return name == "now", nil }
 
+func (s *shelf) KeepOpen(context.Context, atoll.MediumID, func()) (func(), error) {
+	return func() {}, nil
+}
+
 func (s *shelf) FileVersions(context.Context, string) ([]Version, error) {
 	return []Version{{Name: "old", Time: time.Now(), Memo: "first"}}, nil
 }

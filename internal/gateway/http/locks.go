@@ -17,14 +17,21 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
-func (q *request) user() string { return api.CallerOf(q.ctx).Name }
+// user returns whose the request's locks are. Administrators are one user, because other servers
+// forward their requests as root's.
+func (q *request) user() string {
+	if q.admin() {
+		return "root"
+	}
+	return api.CallerOf(q.ctx).Name
+}
 
 // currentLocks returns the locks of the request's file system. A version has none.
 func (q *request) currentLocks() lockSet {
 	if isVersion(q.name) {
 		return nil
 	}
-	return q.locks.current(q.id, time.Now())
+	return q.locks.current(q.id)
 }
 
 func (q *request) ifHeader() ([]conditionList, error) {
@@ -44,7 +51,7 @@ func (q *request) holds(l *lock, lists []conditionList) bool {
 	})
 }
 
-// guarded is a path that a request changes, with the locks on it.
+// guarded is the locks on one path that a request changes.
 type guarded []*lock
 
 // guardsOf returns the locks on all that changes when a path does. A path that is created or
@@ -76,7 +83,7 @@ func (q *request) guardsOf(locks lockSet, path string, removed bool) (all []guar
 // what it changes. target is the request in the file system that changes, with that one's id.
 func (q *request) checkLocks(id atoll.MediumID, target *request) error {
 	lists, err := q.ifHeader()
-	locks := q.locks.current(id, time.Now())
+	locks := q.locks.current(id)
 	if err != nil || len(lists) == 0 && len(locks) == 0 {
 		return err
 	}
@@ -113,15 +120,18 @@ func (q *request) checkLocks(id atoll.MediumID, target *request) error {
 // on what the request changes.
 func (q *request) checkIf(lists []conditionList, target *request, locks lockSet, guards []guarded) error {
 	source, changed := address{name: q.name}, address{name: target.name}
+	onChanges := map[string]bool{}
+	for _, l := range slices.Concat(guards...) {
+		onChanges[l.token] = true
+	}
 	for _, list := range lists {
 		in, path, known := q, q.path, true
-		relevant := slices.Concat(guards...)
+		var relevant []*lock
 		if list.resource != "" {
 			if path, known = source.pathOf(list.resource); !known {
 				in = target
 				path, known = changed.pathOf(list.resource)
 			}
-			relevant = nil
 		}
 		tag := ""
 		if known {
@@ -129,11 +139,12 @@ func (q *request) checkIf(lists []conditionList, target *request, locks lockSet,
 				tag = etag(&p.attr)
 			}
 			if in.f == target.f {
-				relevant = append(relevant, locks.covering(path)...)
+				relevant = locks.covering(path)
 			}
 		}
 		if !slices.ContainsFunc(list.conditions, func(c condition) bool {
-			has := c.etag != "" && c.etag == tag || slices.ContainsFunc(relevant, func(l *lock) bool { return l.token == c.token })
+			has := c.etag != "" && c.etag == tag || list.resource == "" && onChanges[c.token] ||
+				slices.ContainsFunc(relevant, func(l *lock) bool { return l.token == c.token })
 			return has == c.not
 		}) {
 			return nil
@@ -179,8 +190,12 @@ func (q *request) lock() error {
 	if err != nil {
 		return err
 	}
+	end := func() { q.locks.remove(func(other *lock) bool { return other.hold == l.hold }) }
+	if l.hold.release, err = q.b.KeepOpen(q.ctx, q.id, end); err != nil {
+		return err
+	}
 	err = q.change(&p, func() error {
-		if err := q.locks.add(l, time.Now()); err != nil || p.got {
+		if err := q.locks.add(l); err != nil || p.got {
 			return err
 		}
 		m, err := q.make(p.dir, syscall.S_IFREG|0o644, attrs{})
@@ -196,7 +211,8 @@ func (q *request) lock() error {
 		err = q.c.Fsync(q.ctx, p.dir)
 	}
 	if err != nil {
-		q.locks.remove(func(other *lock) bool { return other == l })
+		end()
+		l.hold.release() // also of a lock that was not granted
 		return q.about(q.path, err)
 	}
 	q.w.Header().Set("Lock-Token", "<"+l.token+">")
@@ -214,7 +230,7 @@ func (q *request) wantedLock(info *element) (*lock, error) {
 	}
 	l := &lock{
 		medium: q.id, path: q.path, deep: depth != "0", shared: scope.child("shared") != nil,
-		user: q.user(), comment: comment.String(), expires: time.Now().Add(lockTime(q.r.Header.Get("Timeout"))),
+		hold: new(hold), user: q.user(), comment: comment.String(), expires: time.Now().Add(lockTime(q.r.Header.Get("Timeout"))),
 	}
 	switch {
 	case depth != "" && depth != "0" && depth != "infinity":
@@ -265,7 +281,7 @@ func (q *request) activeLocks(locks []*lock) string {
 			depth = "infinity"
 		}
 		root := files.Address(q.name, l.path)
-		if q.plain {
+		if !strings.HasPrefix(q.r.URL.Path, files.Prefix+q.name+":") {
 			root = strings.Replace(root, ":/", "/", 1)
 		}
 		fmt.Fprintf(&b, "<D:activelock><D:locktype><D:write/></D:locktype><D:lockscope><D:%s/></D:lockscope><D:depth>%s</D:depth>"+

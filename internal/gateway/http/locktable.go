@@ -16,6 +16,7 @@ import (
 const (
 	maxLocks       = 10_000 // of a server
 	maxUserLocks   = 2_000
+	maxSharedLocks = 256 // of a file system
 	maxLockTime    = time.Hour
 	maxLockPath    = 4096
 	maxLockComment = 1024 // bytes of XML
@@ -31,6 +32,14 @@ type lock struct {
 	user    string
 	comment string // what the client calls the owner, as XML
 	expires time.Time
+	hold    *hold
+}
+
+// hold keeps a lock's file system open at this server. An idle one would be closed, and then be
+// opened by whichever server is asked next, which does not know the lock.
+type hold struct {
+	release func()
+	expiry  *time.Timer // guarded by the table's mutex
 }
 
 // below reports whether a path lies in a directory, at any depth.
@@ -74,14 +83,15 @@ func (s lockSet) inside(dir string) (found []*lock) {
 }
 
 // lockTable has the locks of the file systems whose primary this server is. They are in memory
-// only, and end with the process.
+// only, and end when their file system closes.
 type lockTable struct {
 	mu    sync.Mutex
 	locks []*lock
 }
 
 // current returns the locks of a file system.
-func (t *lockTable) current(medium atoll.MediumID, now time.Time) (set lockSet) {
+func (t *lockTable) current(medium atoll.MediumID) (set lockSet) {
+	now := time.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, l := range t.locks {
@@ -96,11 +106,11 @@ func (t *lockTable) current(medium atoll.MediumID, now time.Time) (set lockSet) 
 }
 
 // add gives a lock its token and grants it, unless another conflicts or there are too many.
-func (t *lockTable) add(l *lock, now time.Time) error {
+func (t *lockTable) add(l *lock) error {
+	t.removeExpired()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.locks = slices.DeleteFunc(t.locks, func(old *lock) bool { return !old.expires.After(now) })
-	ofUser := 0
+	ofUser, shared := 0, 0
 	for _, old := range t.locks {
 		if old.medium == l.medium && !(old.shared && l.shared) && (old.covers(l.path) || l.covers(old.path)) {
 			return errLocked(old)
@@ -108,14 +118,19 @@ func (t *lockTable) add(l *lock, now time.Time) error {
 		if old.user == l.user {
 			ofUser++
 		}
+		if old.medium == l.medium && old.shared && l.shared {
+			shared++
+		}
 	}
-	if ofUser >= maxUserLocks || len(t.locks) >= maxLocks {
-		return fmt.Errorf("too many locks: a user may have %d, and a server %d: %w", maxUserLocks, maxLocks, atoll.ErrNoSpace)
+	if ofUser >= maxUserLocks || len(t.locks) >= maxLocks || shared >= maxSharedLocks {
+		return fmt.Errorf("too many locks: a user may have %d, a server %d, and a file system %d shared ones: %w",
+			maxUserLocks, maxLocks, maxSharedLocks, atoll.ErrNoSpace)
 	}
 	var id [16]byte
 	rand.Read(id[:])
 	id[6], id[8] = id[6]&0x0f|0x40, id[8]&0x3f|0x80 // a random UUID
 	l.token = fmt.Sprintf("opaquelocktoken:%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+	l.hold.expiry = time.AfterFunc(time.Until(l.expires), t.removeExpired)
 	t.locks = append(t.locks, l)
 	return nil
 }
@@ -128,6 +143,7 @@ func (t *lockTable) extend(token string, expires time.Time) *lock {
 		if l.token == token {
 			renewed := *l
 			renewed.expires = expires
+			l.hold.expiry.Reset(time.Until(expires))
 			t.locks[i] = &renewed
 			return &renewed
 		}
@@ -135,8 +151,25 @@ func (t *lockTable) extend(token string, expires time.Time) *lock {
 	return nil
 }
 
+func (t *lockTable) removeExpired() {
+	now := time.Now()
+	t.remove(func(l *lock) bool { return !l.expires.After(now) })
+}
+
+// remove ends the locks that match, and releases their holds.
 func (t *lockTable) remove(match func(*lock) bool) {
+	var ended []*hold
 	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.locks = slices.DeleteFunc(t.locks, match)
+	t.locks = slices.DeleteFunc(t.locks, func(l *lock) bool {
+		if !match(l) {
+			return false
+		}
+		l.hold.expiry.Stop()
+		ended = append(ended, l.hold)
+		return true
+	})
+	t.mu.Unlock()
+	for _, h := range ended {
+		h.release()
+	}
 }

@@ -132,15 +132,19 @@ func (q *request) proppatch() error {
 	}
 	tree := &davTree{self: &resource{dir: p.attr.IsDir()}}
 	tree.self.patch = func(changes []webdav.Proppatch) (result []webdav.Propstat, err error) {
+		ino := p.attr.Ino
 		err = q.change(&p, func() (err error) {
 			if !p.got {
 				return fs.ErrNotExist
 			}
-			result, err = q.changeProperties(p.attr.Ino, changes)
+			if p.name != "" { // a link to ".." leads to a directory without a name
+				ino = p.attr.Ino
+			}
+			result, err = q.changeProperties(ino, changes)
 			return err
 		})
 		if err == nil {
-			err = q.c.Fsync(q.ctx, p.attr.Ino)
+			err = q.c.Fsync(q.ctx, ino)
 		}
 		tree.err = q.about(q.path, err)
 		return result, err

@@ -154,12 +154,9 @@ func (q *request) describe(at string, a *fs.Attr, asked *element, locks lockSet)
 // namesTree returns a directory of the tree of names, if it leads to one of the file systems.
 // The top is always there.
 func namesTree(dir string, list []Medium) (tree *davTree, found bool) {
-	self, members := &resource{name: path.Base(dir), dir: true, modified: time.Unix(0, 0)}, map[string]*resource{}
+	self, members := &resource{dir: true, modified: time.Unix(0, 0)}, map[string]*resource{}
 	for _, m := range list {
-		rest, below := strings.CutPrefix("/"+m.Name, path.Clean("/"+dir)+"/")
-		if dir == "" {
-			rest, below = m.Name, true
-		}
+		rest, below := strings.CutPrefix(m.Name, strings.TrimPrefix(dir+"/", "/"))
 		if name, _, _ := strings.Cut(rest, "/"); below && members[name] == nil {
 			members[name] = &resource{name: name, dir: true, modified: m.Created}
 			self.members = append(self.members, members[name])
