@@ -316,12 +316,13 @@ func davLocks(c davClient, _ *fs.Client) {
 	}()
 	_, err = upload.Write([]byte("late"))
 	no(c, err)
-	c.lock(200, "now/locks/other")
+	held = c.lock(200, "now/locks/other")
 	no(c, upload.Close())
 	if got := <-status; got != 423 {
 		c.Errorf("an upload over a new lock: %d", got)
 	}
 	c.has("now/locks/other", "other")
+	c.do(204, "DELETE", "now/locks", "", "If", held)
 }
 
 func davBounds(c davClient, _ *fs.Client) {
