@@ -43,23 +43,26 @@ func (g *Gateway) addressesOf(r *nethttp.Request) (found addresses, err error) {
 	if found, ok := r.Context().Value(addressesKey{}).(addresses); ok {
 		return found, nil
 	}
-	if found.source, err = g.resolve(r.Context(), r.URL.EscapedPath()); err != nil {
+	// The API's requests keep their meaning: photos/2024:/x is not a path in photos for them.
+	escaped := r.URL.EscapedPath()
+	ofAPI := (r.URL.RawQuery != "" || r.Method == nethttp.MethodPatch) && strings.Contains(r.URL.Path+"/", ":/")
+	if found.source, err = g.resolve(r.Context(), escaped, !ofAPI); err != nil {
 		return found, err
 	}
 	header := r.Header.Get("Destination")
 	if u, bad := url.Parse(header); bad != nil || header == "" {
 		found.destination.err = invalid("Destination", header)
 	} else {
-		found.destination, err = g.resolve(r.Context(), u.EscapedPath())
+		found.destination, err = g.resolve(r.Context(), u.EscapedPath(), wantsWebDAV(r, found.source))
 	}
 	return found, err
 }
 
 // resolve splits an escaped path. No medium's name continues another's, so the first elements
 // that name a file system end the name, whatever colons follow.
-func (g *Gateway) resolve(ctx context.Context, escaped string) (address, error) {
-	rest, _ := strings.CutPrefix(escaped, files.Prefix)
-	for end, tried := 0, 0; tried < maxNameElements; tried++ {
+func (g *Gateway) resolve(ctx context.Context, escaped string, mayBePlain bool) (address, error) {
+	rest, ok := strings.CutPrefix(escaped, files.Prefix)
+	for end, tried := 0, 0; ok && mayBePlain && tried < maxNameElements; tried++ {
 		slash := strings.IndexByte(rest[end:], '/')
 		if slash <= 0 {
 			break
@@ -94,12 +97,12 @@ func (a address) pathOf(link string) (string, bool) {
 	return files.Clean(rest), ok && (rest == "" || rest[0] == '/')
 }
 
-// webDAVProducts are parts of the User-Agent of programs that speak only WebDAV.
-var webDAVProducts = []string{"neon/", "rclone/", "webdav", "davfs2/", "davclnt", "gvfs/", "cyberduck/", "winscp/"}
+// webDAVPrograms begin the User-Agent of programs that cannot work without PROPFIND, so that none
+// of them relies on the HTTP API's rules. Libraries do not belong here: a script may.
+var webDAVPrograms = []string{"rclone/", "cadaver/", "litmus/", "WebDAVFS/", "Microsoft-WebDAV-MiniRedir/", "davfs2/", "gvfs/", "Cyberduck/", "WinSCP/"}
 
 // wantsWebDAV reports whether a request gets WebDAV's meaning where the HTTP API has another,
 // as for the DELETE of a directory that is not empty. The API has no plain addresses.
 func wantsWebDAV(r *nethttp.Request, a address) bool {
-	agent := strings.ToLower(r.UserAgent())
-	return a.plain || slices.ContainsFunc(webDAVProducts, func(p string) bool { return strings.Contains(agent, p) })
+	return a.plain || slices.ContainsFunc(webDAVPrograms, func(p string) bool { return strings.HasPrefix(r.UserAgent(), p) })
 }

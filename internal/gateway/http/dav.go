@@ -185,7 +185,7 @@ func (q *request) checkReplace(from, to place, same bool) error {
 }
 
 // replace renames from to to, in the turn of both. A file replaces a file at one moment; if
-// either is a directory, the destination is removed first.
+// either is a directory, the destination is set aside, and removed once the rename has worked.
 func (q *request) replace(from, to place) error {
 	switch {
 	case !to.got:
@@ -193,20 +193,30 @@ func (q *request) replace(from, to place) error {
 	case from.attr.Ino == to.attr.Ino: // two names of one file, which a rename would both leave
 		return q.c.Unlink(from.dir, from.name)
 	case from.attr.IsDir() || to.attr.IsDir():
-		if err := q.removeAll(to); err != nil {
+		old := place{dir: to.dir, name: hidden()}
+		if err := q.c.Rename(to.dir, to.name, old.dir, old.name, fs.RenameNoReplace); err != nil {
 			return err
 		}
+		if err := q.c.Rename(from.dir, from.name, to.dir, to.name, fs.RenameNoReplace); err != nil {
+			return errors.Join(err, q.c.Rename(old.dir, old.name, to.dir, to.name, fs.RenameNoReplace))
+		}
+		if err := q.discard(old); err != nil {
+			return fmt.Errorf("was replaced, but what is left of the old one stays beside it as %s: %w", old.name, err)
+		}
+		return nil
 	}
 	return q.c.Rename(from.dir, from.name, to.dir, to.name, 0)
 }
 
-func (q *request) removeAll(p place) error {
-	if p.attr.IsDir() {
-		if err := q.clear(p.attr.Ino); err != nil {
-			return err
+// linkedFile returns the place of the file that the request's path leads to, if p is a symbolic
+// link to one, and else p. WebDAV lists such a link as that file.
+func (q *request) linkedFile(p place) place {
+	if q.dav && p.got && typeOf(p.attr.Mode) == files.TypeSymlink {
+		if target, err := q.find(q.path, true); err == nil && target.got && typeOf(target.attr.Mode) == files.TypeFile {
+			return target
 		}
 	}
-	return q.unlink(p.dir, p.name, &p.attr)
+	return p
 }
 
 // refresh looks again what is at a place other than the root.
@@ -258,13 +268,16 @@ func (q *request) davMove() error {
 				return err
 			}
 		}
-		if err := q.checkReplace(from, to, true); err != nil {
+		if err := q.checkReplace(q.linkedFile(from), to, true); err != nil {
 			return err
+		}
+		if from.dir == to.dir && from.name == to.name { // a link onto itself
+			return statusError{nethttp.StatusForbidden, fs.ErrInvalid}
 		}
 		if err := q.c.Barrier(q.ctx, from.attr.Ino); err != nil {
 			return err
 		}
-		return q.replace(from, to)
+		return q.releaseLocks(q.replace(from, to))
 	}, to)
 	return q.placed(to, err)
 }
@@ -323,14 +336,19 @@ func (q *request) davCopy() error {
 	return there.placed(to, err)
 }
 
-// discard removes an unfinished copy, also when its client has gone.
-func (q *request) discard(draft place) error {
+// discard removes what has a hidden name, also when the client has gone.
+func (q *request) discard(p place) error {
 	cleanup := *q
 	cleanup.ctx = context.WithoutCancel(q.ctx)
-	if err := cleanup.refresh(&draft); err != nil || !draft.got {
+	if err := cleanup.refresh(&p); err != nil || !p.got {
 		return err
 	}
-	return cleanup.removeAll(draft)
+	if p.attr.IsDir() {
+		if err := cleanup.clear(p.attr.Ino); err != nil {
+			return err
+		}
+	}
+	return cleanup.unlink(p.dir, p.name, &p.attr)
 }
 
 // aboveFileSystems answers a request of WebDAV for /fs/ or a directory of names below it.

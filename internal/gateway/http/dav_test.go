@@ -140,6 +140,11 @@ func apiKeepsItsMeaning(c davClient, _ *fs.Client) {
 	c.to(201, "COPY", "now:/api/a", "now:/api/b")
 	c.lists("now:/api/b", "f", "g")
 	c.to(201, "MOVE", "now:/api/b/f", "now:/api/b/g")
+	c.do(404, "PUT", "now/api:/x?parents", "a mistaken name")
+	c.to(404, "COPY", "now:/api/a", "now/api:/x")
+	c.do(400, "COPY", "now/api/a", "", "Destination", "now/api/relative")
+	c.agent = "script/1 neon/0.32 webdav"
+	c.do(409, "DELETE", "now:/api/a/", "")
 	c.agent = "rclone/v1.60.1"
 	c.do(405, "MKCOL", "now:/api/a/", "")
 	c.do(204, "DELETE", "now:/api/a/", "")
@@ -167,6 +172,11 @@ func davNames(c davClient, direct *fs.Client) {
 	_, err = direct.Make(dir.Ino, "fifo", fs.Make{Mode: syscall.S_IFIFO | 0o600})
 	no(c, err)
 	c.lists("now/names/dir:/", "f", "file")
+	c.to(403, "MOVE", "now/names/dir:/file", "now/names/dir:/f")
+	c.to(403, "MOVE", "now/names/dir:/file", "now/names/dir:/file")
+	_, h := c.do(200, "HEAD", "now/names/dir:/file", "")
+	c.do(204, "PUT", "now/names/dir:/file", "through the link", "If-Match", h.Get("ETag"))
+	c.has("now/names/dir:/f", "through the link")
 
 	c.lists("", "now/")
 	c.do(404, "PROPFIND", "._now", "", "Depth", "0")
@@ -234,7 +244,7 @@ func likeWindows(c davClient, direct *fs.Client) {
 	}
 }
 
-func davReplace(c davClient, _ *fs.Client) {
+func davReplace(c davClient, direct *fs.Client) {
 	c.do(201, "PUT", "now:/replace/a/b/f?parents", "f")
 	c.do(201, "PUT", "now:/replace/c/g?parents", "g")
 	c.do(201, "PUT", "now:/replace/link", "a", files.HeaderType, files.TypeSymlink)
@@ -254,6 +264,13 @@ func davReplace(c davClient, _ *fs.Client) {
 	c.do(400, "DELETE", "now/replace/a", "", "Depth", "0")
 	c.do(400, "PUT", "now/replace/a/b/f", "x", "Content-Range", "bytes 0-0/1")
 	c.has("now/replace/a/b/f", "f")
+
+	source, err := direct.Walk(fs.Root, "replace/a")
+	no(c, err)
+	no(c, direct.SetFlags(source.Ino, fs.Immutable))
+	c.to(403, "MOVE", "now/replace/a", "now/replace/c")
+	c.has("now/replace/c/g", "g")
+	no(c, direct.SetFlags(source.Ino, 0))
 
 	c.do(201, "PUT", "now:/replace/a/b/second", "")
 	c.do(204, "PATCH", "now:/replace/c?quota&bytes=0&files=2", "")
@@ -281,6 +298,7 @@ func davLocks(c davClient, _ *fs.Client) {
 		c.to(423, "MOVE", base+"other", base+"d/f")
 		c.to(423, "COPY", base+"other", base+"d/f")
 	}
+	c.to(201, "MOVE", "now:/locks/d/f", "now:/locks/d/f", "If", held) // which keeps the lock
 	c.lock(423, "now/locks")
 	c.do(201, "PUT", "now/locks/d/f2", "a longer name is not below it")
 	bob.do(423, "PUT", "now/locks/d/f", "x", "If", held)

@@ -134,6 +134,9 @@ func checkNames(e xml.StartElement) error {
 
 // readXML returns a request's body and its root, which is nil or has the given name.
 func (q *request) readXML(rootName string) (body []byte, root *element, err error) {
+	if q.r.ContentLength == 0 { // a read deadline would stay set, and cancel a long answer
+		return nil, nil, nil
+	}
 	size := int64(maxXMLBytes)
 	if q.r.ContentLength >= 0 {
 		size = min(size, q.r.ContentLength)

@@ -152,11 +152,7 @@ func (g *Gateway) serve(w nethttp.ResponseWriter, r *nethttp.Request) error {
 			return q.about(q.path, err)
 		}
 	}
-	if err := do(); err != nil {
-		return q.davStatus(err)
-	}
-	q.releaseRemoved()
-	return nil
+	return q.davStatus(do())
 }
 
 // method finds what a request asks for, and whether that changes the file system.

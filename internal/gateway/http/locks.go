@@ -156,11 +156,13 @@ func (q *request) checkIf(lists []conditionList, target *request, locks lockSet,
 	return fmt.Errorf("the header If does not hold; a lock may have expired: %w", atoll.ErrConflict)
 }
 
-// releaseRemoved ends the locks on what a successful request has removed or renamed.
-func (q *request) releaseRemoved() {
-	if q.r.Method == nethttp.MethodDelete || q.r.Method == "MOVE" {
+// releaseLocks takes the result of removing or renaming the request's path, ends the locks on it
+// if that has worked, and returns the result. Call it in the path's turn, so that no new lock ends.
+func (q *request) releaseLocks(err error) error {
+	if err == nil {
 		q.locks.remove(func(l *lock) bool { return l.medium == q.id && (l.path == q.path || below(l.path, q.path)) })
 	}
+	return err
 }
 
 // lockTime returns the first time that the header Timeout asks for, within the limit.

@@ -146,6 +146,7 @@ func (q *request) makeAll(path string) (uint64, error) {
 // put makes or replaces a file: a reader sees the old one or the new one, whole.
 func (q *request) put() error {
 	p, err := q.target(q.path)
+	p = q.linkedFile(p)
 	if err == nil && p.got && p.attr.IsDir() {
 		err = q.about(q.path, fs.ErrIsDir)
 	}
@@ -482,7 +483,11 @@ func (q *request) move() error {
 		if err := q.c.Fsync(q.ctx, from.attr.Ino); err != nil {
 			return err
 		}
-		return q.c.Rename(from.dir, from.name, to.dir, to.name, flags)
+		err := q.c.Rename(from.dir, from.name, to.dir, to.name, flags)
+		if from.attr.Ino == to.attr.Ino { // which leaves both names
+			return err
+		}
+		return q.releaseLocks(err)
 	}, to)
 	if err == nil {
 		err = q.c.Fsync(q.ctx, to.dir)
@@ -512,7 +517,7 @@ func (q *request) delete() error {
 				return err
 			}
 		}
-		return q.unlink(p.dir, p.name, &p.attr)
+		return q.releaseLocks(q.unlink(p.dir, p.name, &p.attr))
 	})
 	if err == nil {
 		err = q.c.Fsync(q.ctx, p.dir)
