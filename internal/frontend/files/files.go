@@ -3,11 +3,12 @@ package files
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -51,6 +52,7 @@ const (
 type held struct {
 	name string
 	fs   *fs.FS
+	id   atoll.MediumID
 }
 
 type heldKey struct{}
@@ -62,7 +64,11 @@ func (d *fileDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		d.mount(w, r)
 		return
 	}
-	name, err := d.target(r)
+	r, names, err := d.web.Resolve(r)
+	var name string
+	if err == nil {
+		name, err = d.target(r, names)
+	}
 	var local *route.Local
 	var remote *route.Remote
 	if name != "" {
@@ -70,7 +76,7 @@ func (d *fileDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if local != nil {
 		defer local.Leave()
-		r = r.WithContext(context.WithValue(r.Context(), heldKey{}, held{name, local.Tenant.(*fs.FS)}))
+		r = r.WithContext(context.WithValue(r.Context(), heldKey{}, held{name, local.Tenant.(*fs.FS), local.Rec.ID}))
 	}
 	switch {
 	case err != nil:
@@ -96,18 +102,8 @@ func hops(r *http.Request) int {
 
 // target returns the file system whose primary must answer a request, "" if any server can: a
 // version is read anywhere. It fails if the request names another user's file system besides.
-func (d *fileDoor) target(r *http.Request) (target string, err error) {
-	var names []string
-	for _, address := range []string{r.URL.EscapedPath(), r.Header.Get("Destination")} {
-		u, err := url.Parse(address)
-		if err != nil || address == "" {
-			continue
-		}
-		name, _, err := files.Parse(u.EscapedPath())
-		if err != nil {
-			continue
-		}
-		names = append(names, name)
+func (d *fileDoor) target(r *http.Request, names []string) (target string, err error) {
+	for _, name := range names {
 		if route.ActionFor(name) == auth.Write && r.Method != http.MethodOptions {
 			target = name
 		}
@@ -144,7 +140,7 @@ func request(ctx context.Context, name string, act auth.Action) route.Request {
 // VisitFiles implements webfiles.Backend.
 func (d *fileDoor) VisitFiles(ctx context.Context, name string, write bool) (webfiles.Stay, error) {
 	if h, ok := ctx.Value(heldKey{}).(held); ok && h.name == name {
-		return webfiles.Stay{FS: h.fs, Leave: func() {}}, nil
+		return webfiles.Stay{FS: h.fs, Leave: func() {}, ID: h.id}, nil
 	}
 	act := auth.Read
 	if write {
@@ -154,7 +150,7 @@ func (d *fileDoor) VisitFiles(ctx context.Context, name string, write bool) (web
 	if err != nil {
 		return webfiles.Stay{}, err
 	}
-	return webfiles.Stay{FS: local.Tenant.(*fs.FS), Leave: local.Leave}, nil
+	return webfiles.Stay{FS: local.Tenant.(*fs.FS), Leave: local.Leave, ID: local.Rec.ID}, nil
 }
 
 // FileSystems implements webfiles.Backend.
@@ -167,6 +163,47 @@ func (d *fileDoor) FileSystems(ctx context.Context) ([]webfiles.Medium, error) {
 		}
 	})
 	return out, err
+}
+
+// IsFileSystem implements webfiles.Backend.
+func (d *fileDoor) IsFileSystem(ctx context.Context, name string) (bool, error) {
+	_, err := d.router.Find(ctx, request(ctx, name, auth.Read))
+	switch {
+	case err == nil, errors.Is(err, atoll.ErrDenied):
+		return true, nil
+	case errors.Is(err, atoll.ErrNotExist), errors.Is(err, atoll.ErrInvalid):
+		return false, nil
+	}
+	return false, err
+}
+
+// KeepOpen implements webfiles.Backend.
+func (d *fileDoor) KeepOpen(ctx context.Context, id atoll.MediumID, closed func()) (release func(), err error) {
+	if d.mounts.ctx.Err() != nil {
+		return nil, fmt.Errorf("the server is stopping: %w", atoll.ErrUnavailable)
+	}
+	q := request(ctx, "", auth.Write)
+	q.ID = id
+	local, _, err := d.router.Open(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	released := make(chan struct{})
+	release = sync.OnceFunc(func() {
+		close(released)
+		local.Leave()
+	})
+	d.mounts.wg.Go(func() {
+		select {
+		case <-released:
+			return
+		case <-local.Ended:
+		case <-d.mounts.ctx.Done():
+		}
+		closed()
+		release()
+	})
+	return release, nil
 }
 
 // FileVersions implements webfiles.Backend.

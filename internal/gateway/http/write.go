@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	nethttp "net/http"
-	"net/url"
 	"path"
 	"strconv"
 	"strings"
@@ -147,6 +146,7 @@ func (q *request) makeAll(path string) (uint64, error) {
 // put makes or replaces a file: a reader sees the old one or the new one, whole.
 func (q *request) put() error {
 	p, err := q.target(q.path)
+	p = q.linkedFile(p)
 	if err == nil && p.got && p.attr.IsDir() {
 		err = q.about(q.path, fs.ErrIsDir)
 	}
@@ -225,7 +225,7 @@ func (q *request) putFile(p *place, a attrs) error {
 	if err != nil {
 		return err
 	}
-	if err := q.receive(in.Ino, 0, -1); err != nil {
+	if err := q.receive(in.Ino, 0, q.announcedLength()); err != nil {
 		return err
 	}
 	if err := q.apply(in.Ino, a); err != nil {
@@ -235,6 +235,9 @@ func (q *request) putFile(p *place, a attrs) error {
 		return err
 	}
 	return q.change(p, func() error {
+		if err := q.keepProperties(*p, in.Ino); err != nil {
+			return err
+		}
 		if !p.got {
 			if _, err := q.c.Link(in.Ino, p.dir, p.name); err != fs.ErrExist {
 				return err
@@ -439,12 +442,7 @@ func (q *request) makeDir() error {
 
 // destination reads where MOVE and COPY lead.
 func (q *request) destination() (name, path string, err error) {
-	header := q.r.Header.Get("Destination")
-	u, err := url.Parse(header)
-	if err != nil || header == "" {
-		return "", "", invalid("Destination", header)
-	}
-	return files.Parse(u.EscapedPath())
+	return q.to.name, q.to.path, q.to.err
 }
 
 // move answers MOVE: a rename in the file system.
@@ -485,7 +483,11 @@ func (q *request) move() error {
 		if err := q.c.Fsync(q.ctx, from.attr.Ino); err != nil {
 			return err
 		}
-		return q.c.Rename(from.dir, from.name, to.dir, to.name, flags)
+		err := q.c.Rename(from.dir, from.name, to.dir, to.name, flags)
+		if from.attr.Ino == to.attr.Ino { // which leaves both names
+			return err
+		}
+		return q.releaseLocks(err)
 	}, to)
 	if err == nil {
 		err = q.c.Fsync(q.ctx, to.dir)
@@ -503,16 +505,19 @@ func (q *request) delete() error {
 	if err == nil && p.name == "" {
 		err = q.about(q.path, fmt.Errorf("the root cannot be removed: %w", atoll.ErrInvalid))
 	}
+	if err == nil {
+		err = q.wholeTree(p)
+	}
 	if err != nil {
 		return err
 	}
 	err = q.change(&p, func() error {
-		if p.got && p.attr.IsDir() && q.r.URL.Query().Has("all") {
+		if p.got && p.attr.IsDir() && (q.dav || q.r.URL.Query().Has("all")) {
 			if err := q.clear(p.attr.Ino); err != nil {
 				return err
 			}
 		}
-		return q.unlink(p.dir, p.name, &p.attr)
+		return q.releaseLocks(q.unlink(p.dir, p.name, &p.attr))
 	})
 	if err == nil {
 		err = q.c.Fsync(q.ctx, p.dir)
