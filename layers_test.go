@@ -27,6 +27,7 @@ var layers = map[string]int{
 	"internal/qos":    2,
 	"internal/value":  2,
 
+	"internal/diskimage": 2,
 	"internal/rbdstream": 2,
 	"internal/rdb":       2,
 	"internal/replay":    2,
@@ -115,6 +116,7 @@ var foreign = map[string][]string{
 	"go.etcd.io/etcd":               {"internal/kv"},
 	"github.com/cockroachdb/pebble": {"internal/medium/pebblefs", "internal/medium/fs", "internal/medium/db"},
 	"github.com/hanwen/go-fuse":     {"internal/gateway/blockdev", "internal/gateway/fuse", "bench/files"},
+	"github.com/lima-vm":            {"internal/diskimage"},
 	"github.com/spf13/cobra":        {"internal/cli", "internal/cli/client", "internal/cli/rbd", "internal/cli/curve", "cmd/atoll"},
 }
 

@@ -4,7 +4,7 @@
 # tests that need what is missing say so.
 set -euo pipefail
 want=(iproute2 nftables nbdkit libnbd-bin python3-libnbd nbd-client fio qemu-utils e2fsprogs xfsprogs fuse3 jq
-  qemu-system-x86 busybox-static linux-image-cloud-amd64 gcc libc6-dev curl
+  qemu-system-x86 busybox-static linux-image-cloud-amd64 gcc libc6-dev curl xz-utils zstd bzip2
   git rsync sqlite3 postgresql chromium-headless-shell ceph-mon ceph-osd ceph-common redis-server redis-tools
   python3-redis nodejs node-redis)
 
