@@ -17,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli/client"
+	"github.com/atollstore/atoll/internal/diskimage"
 	"github.com/atollstore/atoll/internal/rbdstream"
 	"github.com/atollstore/atoll/internal/transfer"
 )
@@ -33,18 +34,21 @@ func (a *App) volumeImport() *cobra.Command {
 	var t TransferFlags
 	var layout LayoutFlags
 	var sizeText, dest, path string
-	var format int
+	var format formatFlags
 	o := &ImportOptions{}
 	cmd := &cobra.Command{
 		Use:   "import FILE NAME",
 		Short: "Create a volume from a disk image; - reads standard input",
-		Long: `Create a volume from a raw disk image or, with --export-format 2, from an image
-with all its versions as exported by Atoll or rbd. Holes and zeros use no space.
-The volume has the image's size unless --size is larger. An export returns
-exactly that many bytes; NBD clients see the size rounded up to 4 KiB. When
-import returns, all data is on stable storage on every replica. If import fails,
-it removes the volume that it created.`,
-		Example: "  atoll volume import disk.img disk1\n  zstdcat disk.img.zst | atoll volume import - disk1\n  atoll volume import disk1.rbd disk1 --export-format 2",
+		Long: `Create a volume from a disk image, which is recognized by its content: raw, qcow2,
+or an image with versions from Atoll or rbd, each plain or compressed with gzip,
+xz, zstd or bzip2. Other containers are refused with the command that converts
+them. --format raw takes the file's bytes as they are.
+
+Holes and zeros use no space. The volume has the disk's size unless --size is
+larger. An export returns exactly that many bytes; NBD clients see the size
+rounded up to 4 KiB. When import returns, all data is on stable storage on every
+replica. A damaged or truncated image changes nothing, also with --overwrite.`,
+		Example: "  atoll volume import debian.qcow2 disk1\n  atoll volume import disk.img.xz disk1 --overwrite\n  ssh there cat /dev/vdb | atoll volume import - disk1 --format raw",
 		Args:    fileAndName(&path, &dest, true, "an image file (or -) and a name"),
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			o.Req.Name = volumeName(dest)
@@ -56,23 +60,22 @@ it removes the volume that it created.`,
 			if o.Layout, err = layout.Override(); err != nil {
 				return err
 			}
-			switch {
-			case format != 1 && format != 2:
-				return client.Usagef("--export-format %d: want 1 (raw) or 2 (with versions)", format)
-			case format == 2 && (o.overwrite || sizeText != ""):
-				return client.Usagef("an image with versions creates a new volume of its own size; omit --overwrite and --size")
-			case format == 2:
-				return a.importImage(cmd, path, o, t)
-			}
 			o.Exact = sizeText == ""
-			return a.runImport(cmd, path, o, t)
+			want, err := a.requestedFormat(cmd, &format)
+			if err == nil && want.Container == diskimage.RBD {
+				err = o.allowsVersions()
+			}
+			if err != nil {
+				return err
+			}
+			return a.importFile(cmd, path, want, o, t)
 		},
 	}
 	t.add(cmd)
 	layout.add(cmd)
 	addCreateFlags(cmd, &o.Req)
 	cmd.Flags().StringVar(&sizeText, "size", "", "size of the volume (default: the image's)")
-	cmd.Flags().IntVar(&format, "export-format", 1, "1: raw; 2: rbd's image with all versions")
+	format.add(cmd, "raw, qcow2 or rbd; raw.gz and the like decompress only (default: by content)")
 	cmd.Flags().BoolVar(&o.overwrite, "overwrite", false, "write into an existing volume that has no clients")
 	cmd.Flags().BoolVar(&o.force, "force", false, "with --overwrite, "+forceUsage)
 	cmd.Flags().StringVar(&dest, "dest", "", "volume name, instead of NAME")
@@ -122,6 +125,7 @@ type Source struct {
 	io.Reader
 	name string
 	Size int64 // -1 if it is not known
+	decoding
 }
 
 // pipe reads a file that may keep its reader waiting, until ctx ends.
@@ -137,7 +141,7 @@ func (a *App) OpenSource(ctx context.Context, path string) (Source, func() error
 		if f, ok := in.(*os.File); ok {
 			in = pipe{ctx, f}
 		}
-		return Source{in, "stdin", -1}, func() error { return nil }, nil
+		return Source{Reader: in, name: "stdin", Size: -1}, func() error { return nil }, nil
 	}
 	f, err := os.Open(path)
 	if os.IsNotExist(err) {
@@ -164,27 +168,9 @@ func (a *App) OpenSource(ctx context.Context, path string) (Source, func() error
 		}
 	}
 	if size < 0 {
-		return Source{pipe{ctx, f}, filepath.Base(path), size}, f.Close, nil
+		return Source{Reader: pipe{ctx, f}, name: filepath.Base(path), Size: size}, f.Close, nil
 	}
-	return Source{f, filepath.Base(path), size}, f.Close, nil
-}
-
-func (a *App) runImport(cmd *cobra.Command, path string, o *ImportOptions, t TransferFlags) error {
-	src, closeSrc, err := a.OpenSource(cmd.Context(), path)
-	if err != nil {
-		return err
-	}
-	defer closeSrc()
-	v, res, err := a.ImportRaw(cmd, src, o, t)
-	if errors.Is(err, atoll.ErrExist) {
-		err = api.WithHint(err, "choose another name, or --overwrite it")
-	}
-	if err != nil {
-		return err
-	}
-	return a.Show(v, func() {
-		fmt.Fprintf(a.Out, "%s: %s imported, %s of data%s\n", v.Name, a.Size(res.Bytes), a.Size(res.Data), address(v))
-	})
+	return Source{Reader: f, name: filepath.Base(path), Size: size}, f.Close, nil
 }
 
 // ImportRaw makes a volume of a raw image, or writes it into one.
@@ -263,17 +249,12 @@ func (o *ImportOptions) Properties() {
 }
 
 // importImage makes a volume with versions.
-func (a *App) importImage(cmd *cobra.Command, path string, o *ImportOptions, t TransferFlags) error {
-	src, closeSrc, err := a.OpenSource(cmd.Context(), path)
-	if err != nil {
-		return err
-	}
-	defer closeSrc()
+func (a *App) importImage(cmd *cobra.Command, src Source, o *ImportOptions, t TransferFlags) error {
 	return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 		p := a.NewProgress(src.name, max(src.Size, 0))
 		m := &Image{C: c, Name: o.Req.Name, Conns: t.Conns}
 		res, err := transfer.ImportImage(ctx, &Maker{m, &o.Req}, src.Reader, transfer.ImportOptions{
-			Concurrency: t.Concurrency, Progress: p.Reach, InputSize: max(src.Size, 0), Override: o.Layout})
+			Concurrency: t.Concurrency, Progress: src.reach(p), InputSize: max(src.Size, 0), Verify: src.finish, Override: o.Layout})
 		p.Done()
 		if err != nil {
 			return err
@@ -300,11 +281,7 @@ func (a *App) copyIn(ctx context.Context, v *atollv1.Volume, src Source, t Trans
 		return transfer.Result{}, err
 	}
 	defer d.Close()
-	p := a.NewProgress(src.name, max(src.Size, 0))
-	defer p.Done()
-	return transfer.Import(ctx, d, src.Reader, src.Size, transfer.Options{
-		Concurrency: t.Concurrency, Progress: p.Add, DestIsZero: true,
-	})
+	return a.copyDisk(ctx, d, src, transfer.Options{Concurrency: t.Concurrency, DestIsZero: true})
 }
 
 // openVolume connects to a volume over NBD, by the first address that works.

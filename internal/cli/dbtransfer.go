@@ -43,8 +43,9 @@ func (a *App) dbImport() *cobra.Command {
 Redis or Valkey into a database, which is created if it does not exist. The
 import is all or nothing: a damaged file, a full cluster or an interruption
 changes nothing. Meanwhile the database's clients get TRYAGAIN. One import takes
-one of Redis's numbered databases, and all functions.`,
-		Example: "  atoll db import dump.rdb db0\n  atoll db import /var/lib/redis/appendonlydir db3 --db 3\n  zstdcat dump.rdb.zst | atoll db import - todo --overwrite",
+one of Redis's numbered databases, and all functions. A file may be compressed
+with gzip, xz, zstd or bzip2.`,
+		Example: "  atoll db import dump.rdb db0\n  atoll db import /var/lib/redis/appendonlydir db3 --db 3\n  atoll db import dump.rdb.zst todo --overwrite",
 		Args:    exactArgs(2, "a file or directory (or -) and a name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if q.Name = args[1]; !cmd.Flags().Changed("db") {
@@ -98,7 +99,7 @@ func (a *App) openRedisFiles(ctx context.Context, name string) (sources []Source
 			closeAll()
 			return nil, nil, fmt.Errorf("file %s: %w", p, atoll.ErrNotExist)
 		}
-		src, closeSrc, err := a.OpenSource(ctx, p)
+		src, closeSrc, err := a.openUnpacked(ctx, p)
 		if err != nil {
 			closeAll()
 			return nil, nil, err
@@ -269,16 +270,20 @@ func (a *App) dbExport() *cobra.Command {
 		Long: `Export a database, or a version of one, with its functions to an RDB file that
 Redis 7.0 or later and Valkey load. The export is a point-in-time snapshot, even
 while the database is in use. The file must not exist. It is on stable storage
-when export returns, and is removed if export fails.
+when export returns, and is removed if export fails. A name that ends in .gz or
+.zst compresses it.
 
 If hash fields expire, the file needs Redis 7.4, or with --valkey Valkey 9.`,
-		Example: "  atoll db export db0 dump.rdb\n  atoll db export todo@monday - | zstd > monday.rdb.zst",
+		Example: "  atoll db export db0 dump.rdb\n  atoll db export todo@monday monday.rdb.zst",
 		Args:    exactArgs(2, "a name and a file (or -)"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if q.Name = args[0]; q.Number < 0 {
 				return client.Usagef("--db %d: want the number of one of Redis's databases", q.Number)
 			}
 			f, res := FileFlags{Path: args[1]}, dbTransferResult{Name: args[0], Path: args[1]}
+			if err := f.compressByName(); err != nil {
+				return err
+			}
 			err := a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				conn, err := switchTransfer(ctx, c, q, dbtransfer.ExportProtocol)
 				if err != nil {

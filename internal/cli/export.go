@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli/client"
+	"github.com/atollstore/atoll/internal/diskimage"
 	"github.com/atollstore/atoll/internal/rbdstream"
 	"github.com/atollstore/atoll/internal/transfer"
 )
@@ -23,6 +24,7 @@ import (
 type FileFlags struct {
 	Path             string
 	resume, checksum bool
+	compression      diskimage.Compression
 }
 
 func (f *FileFlags) add(cmd *cobra.Command) {
@@ -63,63 +65,84 @@ func (a *App) Write(f FileFlags, fn func(w io.Writer) error) error {
 		// A reader that goes away is an error to be told, not the end: there is
 		// something to clean up.
 		signal.Ignore(syscall.SIGPIPE)
-		return fn(a.Out)
+		return diskimage.Compress(a.Out, f.compression, fn)
 	}
 	file, err := transfer.CreateFile(f.Path, transfer.FileOptions{Resume: f.resume, Checksum: f.checksum})
 	if err != nil {
 		return err
 	}
-	return file.Finish(fn(file))
+	return file.Finish(diskimage.Compress(file, f.compression, fn))
 }
 
 func (a *App) volumeExport() *cobra.Command {
 	var t TransferFlags
 	var f FileFlags
 	var snap snapFlag
-	var format int
+	var formats formatFlags
 	cmd := &cobra.Command{
 		Use:   "export NAME[@VERSION] FILE",
 		Short: "Export a volume to a disk image; - writes standard output",
-		Long: `Export a volume to a raw disk image or, with --export-format 2, to an image with
-all its versions, which rbd can also import. The file must not exist; it is
-sparse, and on stable storage when export returns. The export is a consistent
-point-in-time image, even while the volume is in use.`,
-		Example: "  atoll volume export disk1 disk1.img\n  atoll volume export disk1@monday - | zstd > monday.img.zst\n  atoll volume export disk1 disk1.rbd --export-format 2",
+		Long: `Export a volume to a disk image. The file's name chooses the format: .qcow2 is
+qcow2, and other names are raw; .gz or .zst at the end compresses it. A name that
+promises another format is refused with the command that makes it. --format
+overrides the name; --format rbd writes an image with all versions, which rbd can
+also import.
+
+The file must not exist; it is sparse, and on stable storage when export returns.
+The export is a consistent point-in-time image, even while the volume is in use.`,
+		Example: "  atoll volume export disk1 disk1.qcow2\n  atoll volume export disk1@monday monday.img.zst\n  atoll volume export disk1 disk1.rbd --format rbd",
 		Args:    f.args(1, "a name and an image file (or -)"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := snap.spec(args[0])
+			if err != nil {
+				return err
+			}
+			format, err := a.requestedFormat(cmd, &formats)
+			if err == nil {
+				format, err = exportFormat(format, s.String(), f.Path)
+			}
+			if err == nil {
+				err = f.compress(format.Compression)
+			}
+			versions := format.Container == diskimage.RBD
 			switch {
 			case err != nil:
 				return err
-			case format != 1 && format != 2:
-				return client.Usagef("--export-format %d: want 1 (raw) or 2 (with versions)", format)
-			case format == 2 && s.Version != "":
-				return client.Usagef("--export-format 2 exports all versions; name the volume without one: %s", s.Name)
+			case versions && s.Version != "":
+				return client.Usagef("rbd's export format 2 has all versions; name the volume without one: %s", s.Name)
 			}
 			var res transfer.Result
 			err = a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
 				p := a.NewProgress(s.Name, 0)
 				m := &Image{C: c, Name: s.Name, Conns: t.Conns}
-				res, err = a.Export(ctx, m, s, format, f, transfer.ExportOptions{Concurrency: t.Concurrency, Progress: p.Reach, Checksum: f.checksum && format == 2})
+				res, err = a.exportAs(ctx, m, s, format.Container, f, transfer.ExportOptions{Concurrency: t.Concurrency, Progress: p.Reach, Checksum: f.checksum && versions})
 				p.Done()
 				return a.DidYouMean(ctx, c, s.String(), f.noDirectory(err))
 			})
 			if err != nil || f.Path == "-" {
 				return err
 			}
-			return a.exported(s, f.Path, res)
+			return a.exported(s, f.Path, format, res)
 		},
 	}
 	t.add(cmd)
 	f.add(cmd)
 	snap.add(cmd)
-	cmd.Flags().IntVar(&format, "export-format", 1, "1: raw; 2: rbd's image with all versions")
+	formats.add(cmd, "raw, qcow2 or rbd, or one of them with .gz or .zst (default: by the file's name)")
 	return cmd
 }
 
 // Export writes a volume in one of rbd's formats.
-func (a *App) Export(ctx context.Context, m *Image, s Spec, format int, f FileFlags, o transfer.ExportOptions) (res transfer.Result, err error) {
+func (a *App) Export(ctx context.Context, m *Image, s Spec, format int, f FileFlags, o transfer.ExportOptions) (transfer.Result, error) {
 	if format == 2 {
+		return a.exportAs(ctx, m, s, diskimage.RBD, f, o)
+	}
+	return a.exportAs(ctx, m, s, diskimage.Raw, f, o)
+}
+
+// exportAs writes a volume in a container.
+func (a *App) exportAs(ctx context.Context, m *Image, s Spec, container diskimage.Container, f FileFlags, o transfer.ExportOptions) (res transfer.Result, err error) {
+	if container == diskimage.RBD {
 		err = a.Write(f, func(w io.Writer) (err error) {
 			res, err = transfer.ExportImage(ctx, m, w, o)
 			return err
@@ -131,7 +154,15 @@ func (a *App) Export(ctx context.Context, m *Image, s Spec, format int, f FileFl
 		return res, err
 	}
 	err = a.Write(f, func(w io.Writer) (err error) {
-		res, err = transfer.ExportRaw(ctx, st, w, o)
+		contents := transfer.Contents(st)
+		if container == diskimage.QCOW2 {
+			contents, err = diskimage.NewQCOW2File(st, func(add func(off, n int64) error) error { return transfer.ListData(ctx, st, add) })
+			if err != nil {
+				return err
+			}
+		}
+		res, err = transfer.ExportRaw(ctx, contents, w, o)
+		res.Bytes = st.Size()
 		return err
 	})
 	return res, errors.Join(err, st.Close())
@@ -152,12 +183,16 @@ type exportResult struct {
 	Bytes    int64  `json:"bytes"`
 	Data     int64  `json:"dataBytes"`
 	Versions int    `json:"versions"`
+	Format   string `json:"format,omitempty"`
 }
 
 // exported tells what an export wrote.
-func (a *App) exported(s Spec, path string, res transfer.Result) error {
+func (a *App) exported(s Spec, path string, format diskimage.Format, res transfer.Result) error {
 	if a.Output != "table" {
-		return a.Plain(exportResult{s.String(), path, res.Bytes, res.Data, res.Versions})
+		return a.Plain(exportResult{s.String(), path, res.Bytes, res.Data, res.Versions, format.String()})
+	}
+	if format.Container != "" && !format.Literal() {
+		path += " as " + format.String()
 	}
 	fmt.Fprintf(a.Out, "%s: %s exported to %s, %s of data%s\n", s, a.Size(res.Bytes), path, a.Size(res.Data), withVersions(res.Versions))
 	return nil
@@ -174,11 +209,14 @@ func (a *App) volumeExportDiff() *cobra.Command {
 		Long: `Export the changes between --from-snap (default: an empty volume) and a version
 or the current state. The format is that of "rbd export-diff", so diffs can be
 exchanged with Ceph in both directions. The time taken is proportional to the
-amount of change.`,
+amount of change. A name that ends in .gz or .zst compresses the diff.`,
 		Example: "  atoll volume export-diff disk1@tue --from-snap mon tue.diff\n  atoll volume export-diff disk1@mon - | ssh there rbd import-diff - disk1",
 		Args:    f.args(1, "NAME[@VERSION] and a file (or -)"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := snap.spec(args[0])
+			if err == nil {
+				err = f.compressByName()
+			}
 			if err != nil {
 				return err
 			}
@@ -203,7 +241,7 @@ amount of change.`,
 			if err != nil || f.Path == "-" {
 				return err
 			}
-			return a.exported(s, f.Path, res)
+			return a.exported(s, f.Path, diskimage.Format{}, res)
 		},
 	}
 	t.add(cmd)
@@ -240,11 +278,12 @@ func (a *App) volumeImportDiff() *cobra.Command {
 		Short: "Apply a diff to a volume; - reads standard input",
 		Long: `Apply a diff from Atoll's or rbd's "export-diff" to a volume. The import is
 atomic: a damaged or truncated diff changes nothing. The volume must be
-unchanged since the version that the diff starts from.`,
+unchanged since the version that the diff starts from. The diff may be
+compressed with gzip, xz, zstd or bzip2.`,
 		Example: "  atoll volume import-diff tue.diff disk1",
 		Args:    fileAndName(&path, &name, false, "a file (or -) and a name"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			src, closeSrc, err := a.OpenSource(cmd.Context(), path)
+			src, closeSrc, err := a.openUnpacked(cmd.Context(), path)
 			if err != nil {
 				return err
 			}
@@ -254,7 +293,7 @@ unchanged since the version that the diff starts from.`,
 				p := a.NewProgress(src.name, max(src.Size, 0))
 				m := &Image{C: c, Name: name, Conns: t.Conns}
 				res, err := transfer.ImportDiff(ctx, Target{m}, src.Reader, transfer.ImportOptions{
-					Concurrency: t.Concurrency, Progress: p.Reach, InputSize: max(src.Size, 0), Force: force})
+					Concurrency: t.Concurrency, Progress: src.reach(p), InputSize: max(src.Size, 0), Verify: src.finish, Force: force})
 				p.Done()
 				if err != nil {
 					return a.DidYouMean(ctx, c, name, err)
@@ -289,7 +328,10 @@ func (a *App) volumeMergeDiff() *cobra.Command {
 		Example: "  atoll volume merge-diff mon-tue.diff tue-wed.diff mon-wed.diff",
 		Args:    f.args(2, "two diffs (the first may be -) and a file for the result (or -)"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			err := a.MergeDiff(cmd.Context(), args[0], args[1], f)
+			err := f.compressByName()
+			if err == nil {
+				err = a.mergeDiffs(cmd.Context(), a.openUnpacked, args[0], args[1], f)
+			}
 			if err == nil && f.Path != "-" && a.Output == "table" {
 				fmt.Fprintf(a.Out, "%s\n", f.Path)
 			}
@@ -302,17 +344,26 @@ func (a *App) volumeMergeDiff() *cobra.Command {
 
 // MergeDiff merges two files.
 func (a *App) MergeDiff(ctx context.Context, one, two string, f FileFlags) error {
-	first, closeFirst, err := a.OpenSource(ctx, one)
+	return a.mergeDiffs(ctx, a.OpenSource, one, two, f)
+}
+
+func (a *App) mergeDiffs(ctx context.Context, open func(context.Context, string) (Source, func() error, error), one, two string, f FileFlags) error {
+	first, closeFirst, err := open(ctx, one)
 	if err != nil {
 		return err
 	}
 	defer closeFirst()
-	second, closeSecond, err := a.OpenSource(ctx, two)
+	second, closeSecond, err := open(ctx, two)
 	if err != nil {
 		return err
 	}
 	defer closeSecond()
-	return a.Write(f, func(w io.Writer) error { return rbdstream.Merge(w, first.Reader, second.Reader) })
+	return a.Write(f, func(w io.Writer) error {
+		if err := rbdstream.Merge(w, first.Reader, second.Reader); err != nil {
+			return err
+		}
+		return errors.Join(first.finish(ctx), second.finish(ctx))
+	})
 }
 
 func (a *App) volumeVerify() *cobra.Command {

@@ -31,6 +31,9 @@ type ImportOptions struct {
 	// Override changes the header before the image is made: what the user asked
 	// for wins over the stream. It may be nil.
 	Override func(*rbdstream.Header)
+	// Verify is called after the stream's last record; if it fails, nothing is
+	// committed. It may be nil.
+	Verify func(context.Context) error
 }
 
 func (o *ImportOptions) fill() {
@@ -39,6 +42,9 @@ func (o *ImportOptions) fill() {
 	}
 	if o.Progress == nil {
 		o.Progress = func(int64, int64) {}
+	}
+	if o.Verify == nil {
+		o.Verify = func(context.Context) error { return nil }
 	}
 }
 
@@ -64,6 +70,9 @@ func ImportDiff(ctx context.Context, t Target, r io.Reader, o ImportOptions) (Re
 	a := &applier{o: &o, in: in, versions: versions, size: -1}
 	a.start = func(ctx context.Context) (Stage, error) { return begin(ctx, t, a.from, o.Force) }
 	err = a.diff(ctx, d)
+	if err == nil {
+		err = o.Verify(ctx)
+	}
 	if err == nil {
 		err = a.commit(ctx)
 	}
@@ -171,6 +180,9 @@ func (a *applier) image(ctx context.Context, img *rbdstream.ImageReader) error {
 		a.empty = false
 		a.base++
 		a.progress(0, 1)
+	}
+	if err := a.o.Verify(ctx); err != nil {
+		return err
 	}
 	if err := a.begun(ctx); err != nil {
 		return err

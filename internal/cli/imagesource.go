@@ -1,0 +1,225 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
+	"github.com/atollstore/atoll/internal/diskimage"
+	"github.com/atollstore/atoll/internal/transfer"
+)
+
+// decoding is how a Source's bytes come out of its file. The zero value is literal.
+type decoding struct {
+	input    *diskimage.Input
+	fileSize int64                // -1 for a pipe
+	disk     *diskimage.QCOW2Disk // if set, it is read instead of the Source's Reader
+}
+
+// decoded returns the source that reads in, which was made of s.
+func (s Source) decoded(in *diskimage.Input) Source {
+	return Source{Reader: in.Reader, name: s.name, Size: in.Size, decoding: decoding{input: in, fileSize: s.Size}}
+}
+
+// unpacked returns the source without its compression, if it has any.
+func (s Source) unpacked() (Source, error) {
+	in, err := diskimage.Unpack(s.Reader, s.Size)
+	if err != nil {
+		return s, fmt.Errorf("%s: %w", s.name, err)
+	}
+	return s.decoded(in), nil
+}
+
+// openUnpacked is OpenSource for a file that may be compressed.
+func (a *App) openUnpacked(ctx context.Context, path string) (Source, func() error, error) {
+	src, closeSrc, err := a.OpenSource(ctx, path)
+	if err != nil {
+		return src, nil, err
+	}
+	if src, err = src.unpacked(); err != nil {
+		return src, nil, errors.Join(err, closeSrc())
+	}
+	return src, closeSrc, nil
+}
+
+// format returns what the source's file was found to be.
+func (s Source) format() diskimage.Format {
+	if s.input == nil {
+		return diskimage.Format{Container: diskimage.Raw}
+	}
+	return s.input.Format
+}
+
+// origin names a format other than raw, for the line that reports an import.
+func (s Source) origin() string {
+	if s.format().Literal() {
+		return ""
+	}
+	return " from " + s.format().String()
+}
+
+// finish verifies the checksum at the end of compressed input.
+func (s Source) finish(ctx context.Context) error {
+	if s.input == nil {
+		return nil
+	}
+	return s.input.Finish(ctx)
+}
+
+// compressedFile reports whether progress is best measured in the bytes of the file: the size of
+// what comes out of it is not known.
+func (s Source) compressedFile() bool { return s.Size < 0 && s.fileSize > 0 }
+
+// reach returns the progress callback for a stream of rbd's.
+func (s Source) reach(p *client.Progress) func(done, total int64) {
+	if s.compressedFile() {
+		return func(int64, int64) { p.Reach(s.input.Consumed(), s.fileSize) }
+	}
+	return p.Reach
+}
+
+// copyDisk writes the disk in src to a volume, with progress.
+func (a *App) copyDisk(ctx context.Context, d transfer.Disk, src Source, o transfer.Options) (transfer.Result, error) {
+	p := a.NewProgress(src.name, max(src.Size, 0))
+	defer p.Done()
+	if o.Progress = p.Add; src.compressedFile() {
+		o.Progress = func(int64) { p.Reach(src.input.Consumed(), src.fileSize) }
+	}
+	if src.disk != nil {
+		return transfer.ImportContents(ctx, d, src.disk, o)
+	}
+	return transfer.Import(ctx, d, src.Reader, src.Size, o)
+}
+
+// importFile imports a file or a pipe in whatever format it has.
+func (a *App) importFile(cmd *cobra.Command, path string, want diskimage.Format, o *ImportOptions, t TransferFlags) error {
+	file, closeFile, err := a.OpenSource(cmd.Context(), path)
+	if err != nil {
+		return err
+	}
+	defer closeFile()
+	src := file
+	if !want.Literal() {
+		var in *diskimage.Input
+		if in, err = diskimage.Open(file.Reader, file.Size, want); err == nil {
+			src = file.decoded(in)
+		} else {
+			err = fmt.Errorf("%s: %w", file.name, err)
+		}
+	}
+	if err == nil && want == (diskimage.Format{}) {
+		err = a.checkName(src, path, o.overwrite)
+	}
+	if err == nil {
+		err = a.importSource(cmd, src, o, t)
+	}
+	var foreign *diskimage.ForeignError
+	switch {
+	case errors.As(err, &foreign):
+		return api.WithHint(err, conversionHint(foreign, path, file.Size >= 0, o.Req.Name))
+	case errors.Is(err, atoll.ErrExist) && src.format().Container != diskimage.RBD:
+		return api.WithHint(err, "choose another name, or --overwrite it")
+	}
+	return err
+}
+
+// checkName looks at a raw image whose name promises something else. It may be misnamed, or have
+// lost its first bytes, and that doubt is too much to overwrite a volume.
+func (a *App) checkName(src Source, path string, overwrite bool) error {
+	named, found := diskimage.ParseName(path), src.format()
+	misnamed := named.Container != "" || named.Driver != "" || found.Literal() && named != (diskimage.Name{})
+	switch {
+	case found.Container != diskimage.Raw || !misnamed || src.Size == 0:
+		return nil
+	case overwrite:
+		return api.WithHint(fmt.Errorf("%s does not start as its name says, so it is damaged or misnamed: %w", src.name, atoll.ErrInvalid),
+			"if it is a raw image, add --format "+found.String())
+	}
+	a.Hint("%s is a raw image by its content, despite its name", src.name)
+	return nil
+}
+
+func (a *App) importSource(cmd *cobra.Command, src Source, o *ImportOptions, t TransferFlags) error {
+	switch src.format().Container {
+	case diskimage.RBD:
+		if err := o.allowsVersions(); err != nil {
+			return err
+		}
+		return a.importImage(cmd, src, o, t)
+	case diskimage.QCOW2:
+		disk, err := a.openQCOW2(cmd, src, o)
+		if err != nil {
+			return err
+		}
+		defer disk.Close()
+		src.disk, src.Size = disk, disk.Size()
+		if disk.Snapshots > 0 {
+			a.Hint("%s has %s; only its current state is imported", src.name, count(disk.Snapshots, "internal snapshot"))
+		}
+	}
+	v, res, err := a.ImportRaw(cmd, src, o, t)
+	if err != nil {
+		return err
+	}
+	return a.Show(v, func() {
+		fmt.Fprintf(a.Out, "%s: %s imported%s, %s of data%s\n", v.Name, a.Size(res.Bytes), src.origin(), a.Size(res.Data), address(v))
+	})
+}
+
+// allowsVersions refuses the flags that an image with versions cannot obey.
+func (o *ImportOptions) allowsVersions() error {
+	if o.overwrite || !o.Exact {
+		return client.Usagef("an image with versions creates a new volume of its own size; omit --overwrite and --size")
+	}
+	return nil
+}
+
+// openQCOW2 opens the disk in a qcow2 source.
+func (a *App) openQCOW2(cmd *cobra.Command, src Source, o *ImportOptions) (*diskimage.QCOW2Disk, error) {
+	if src.input.NeedsCopy() {
+		// The copy takes long, and a pipe cannot be read again.
+		if err := a.checkDestination(cmd, o); err != nil {
+			return nil, err
+		}
+		p := a.NewProgress("unpacking", 0)
+		defer p.Done()
+		src.input.Reader = reportingReader{src.input.Reader, func() { p.Reach(src.input.Consumed(), max(src.fileSize, 0)) }}
+	}
+	disk, err := src.input.OpenQCOW2(cmd.Context())
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", src.name, err)
+	}
+	return disk, nil
+}
+
+// checkDestination fails if the server cannot be reached, or if the import's name is taken.
+func (a *App) checkDestination(cmd *cobra.Command, o *ImportOptions) error {
+	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+		_, err := (&Image{C: c, Name: o.Req.Name}).Volume(ctx)
+		switch {
+		case errors.Is(err, atoll.ErrNotExist):
+			return nil
+		case err == nil && !o.overwrite:
+			return fmt.Errorf("volume %q: %w", o.Req.Name, atoll.ErrExist)
+		}
+		return err
+	})
+}
+
+// reportingReader calls report after each read.
+type reportingReader struct {
+	r      io.Reader
+	report func()
+}
+
+// Read implements io.Reader.
+func (r reportingReader) Read(p []byte) (int, error) {
+	defer r.report()
+	return r.r.Read(p)
+}
