@@ -36,9 +36,7 @@ require (
 	mvdan.cc/sh/v3 v3.12.0
 )
 
-require (
-	golang.org/x/tools/go/packages/packagestest v0.1.1-deprecated // indirect
-)
+require golang.org/x/tools/go/packages/packagestest v0.1.1-deprecated // indirect
 
 require (
 	github.com/BurntSushi/toml v1.4.1-0.20240526193622-a339e1f7089c // indirect

@@ -38,8 +38,9 @@ func (s imageShell) fails(t *testing.T, script, want string) string {
 	return r.err[strings.LastIndex(r.err, ": ")+1:]
 }
 
-func TestImageFormats(t *testing.T) {
-	t.Parallel()
+// startImageShell also imports d.img, by way of qcow2, as the volume "disk".
+func startImageShell(t *testing.T) imageShell {
+	t.Helper()
 	need(t, "qemu-img", "gzip", "xz", "zstd")
 	s := imageShell{startServer(t), t.TempDir()}
 	disk := make([]byte, 3<<20+512)
@@ -52,8 +53,13 @@ func TestImageFormats(t *testing.T) {
 	}
 	s.succeeds(t, "qemu-img convert -c -O qcow2 d.img d.qcow2; gzip -1k d.img; atoll volume import d.qcow2 disk; atoll volume export disk - | cmp - d.img",
 		"3 MiB imported from qcow2, 256 KiB of data")
+	return s
+}
+
+func TestImageFormats(t *testing.T) {
+	t.Parallel()
+	s := startImageShell(t)
 	t.Run("import", s.testImport)
-	t.Run("overwrite", s.testOverwrite)
 	t.Run("export", s.testExport)
 	t.Run("history", s.testHistory)
 }
@@ -66,17 +72,25 @@ func (s imageShell) testImport(t *testing.T) {
 	for name, literal := range map[string]string{"a": "volume import --format raw", "b": "volume import --export-format 1", "c": "rbd import"} {
 		s.succeeds(t, "atoll "+literal+" d.qcow2 "+name+"; atoll volume export "+name+" - | cmp - d.qcow2", "")
 	}
+	s.succeeds(t, "atoll volume export a a.raw.gz", "import this export with --format raw.gz")
+	s.fails(t, "atoll volume import a.raw.gz a --overwrite", "--format raw.gz or --format qcow2.gz")
+	s.fails(t, "head -c 5000 d.qcow2 | atoll volume import - a --overwrite", "too large")
 	// The suggested command takes an awkward name, and overwrites nothing.
 	s.succeeds(t, `qemu-img convert -O vmdk d.img "./it's: a.vmdk"; gzip -k ./*.vmdk; echo keep > "it's: a.vmdk"`, "")
 	convert := s.run(t, `atoll volume import "it's: a.vmdk.gz" vm`).err
-	_, convert, _ = strings.Cut(convert, "import the result: ")
+	insist, convert, _ := strings.Cut(convert, "import the result: ")
+	if !strings.Contains(insist, "--format raw.gz ") {
+		t.Errorf("the hint would import compressed bytes: %s", insist)
+	}
 	s.succeeds(t, convert+`cmp ./*.raw d.img; cat "it's: a.vmdk"`, "keep")
 	s.fails(t, "qemu-img convert -O vpc -o subformat=fixed d.img d.vhd; atoll volume import - vm < d.vhd", "save it as FILE")
 	s.fails(t, "head -c -1 d.img.gz | atoll volume import - vm", "truncated gzip")
 	s.fails(t, "atoll volume info vm", "does not exist")
 }
 
-func (s imageShell) testOverwrite(t *testing.T) {
+func TestBadImageOverwritesNothing(t *testing.T) {
+	t.Parallel()
+	s := startImageShell(t)
 	s.succeeds(t, "atoll volume import old.img good; atoll volume export disk disk.rbd --format rbd; atoll volume export-diff disk disk.diff", "")
 	for input, want := range map[string]string{
 		"head -c -1 d.img.gz":                    "truncated gzip",
@@ -93,6 +107,9 @@ func (s imageShell) testOverwrite(t *testing.T) {
 	s.fails(t, "tail -c +2 d.qcow2 > bad.qcow2; atoll volume import bad.qcow2 good --overwrite", "damaged or misnamed")
 	s.succeeds(t, "atoll volume export good - | cmp - old.img", "")
 	s.succeeds(t, "atoll volume import d.qcow2 good --overwrite; atoll volume export good - | cmp - d.img", "")
+	// A raw pipe needs no second copy where none fits.
+	s.succeeds(t, "atoll volume import old.img tight; atoll quota tight 4M; head -c 3M old.img | atoll volume import - tight --overwrite",
+		"last 512 B keep their old contents")
 }
 
 func (s imageShell) testExport(t *testing.T) {
@@ -103,6 +120,7 @@ func (s imageShell) testExport(t *testing.T) {
 	s.succeeds(t, s.fails(t, "atoll volume export disk s.vhd", "does not write .vhd")+"qemu-img compare -F vpc d.img s.vhd", "")
 	s.succeeds(t, s.fails(t, "atoll volume export disk s.qcow2.xz", "not with xz")+"xz -dc s.qcow2.xz | cmp - s.qcow2", "")
 	s.fails(t, "atoll volume export disk@last r.img.gz --resume", "cannot be resumed")
+	s.succeeds(t, "atoll volume export disk s.rbd; cmp s.rbd d.img", "without versions")
 	s.fails(t, "atoll volume export disk s.tar.gz", "does not write .tar")
 	s.succeeds(t, "test ! -e r.img.gz -a ! -e s.tar.gz", "")
 }

@@ -47,7 +47,8 @@ them. --format raw takes the file's bytes as they are.
 Holes and zeros use no space. The volume has the disk's size unless --size is
 larger. An export returns exactly that many bytes; NBD clients see the size
 rounded up to 4 KiB. When import returns, all data is on stable storage on every
-replica. A damaged or truncated image changes nothing, also with --overwrite.`,
+replica. A damaged or truncated qcow2, rbd or compressed image changes nothing,
+also with --overwrite. A raw image has no end mark: a cut looks like its end.`,
 		Example: "  atoll volume import debian.qcow2 disk1\n  atoll volume import disk.img.xz disk1 --overwrite\n  ssh there cat /dev/vdb | atoll volume import - disk1 --format raw",
 		Args:    fileAndName(&path, &dest, true, "an image file (or -) and a name"),
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
@@ -88,6 +89,7 @@ type ImportOptions struct {
 	Req       atollv1.CreateVolumeRequest
 	Layout    func(*rbdstream.Header) // may be nil
 	overwrite bool
+	overwrote bool // set by ImportRaw: the volume was there
 	force     bool
 	Exact     bool // keep the exact size beside the volume
 	Empty     bool // an image without a byte is one, too
@@ -205,7 +207,7 @@ func (a *App) ImportRaw(cmd *cobra.Command, src Source, o *ImportOptions, t Tran
 		return nil, res, err
 	}
 	write := a.copyIn
-	if overwrite {
+	if o.overwrote = overwrite; overwrite {
 		write = func(ctx context.Context, v *atollv1.Volume, src Source, t TransferFlags) (transfer.Result, error) {
 			return a.overwrite(ctx, v, src, t, o.force)
 		}

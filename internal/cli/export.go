@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -25,6 +26,7 @@ type FileFlags struct {
 	Path             string
 	resume, checksum bool
 	compression      diskimage.Compression
+	warn             bool // if an import would mistake a raw export for another format
 }
 
 func (f *FileFlags) add(cmd *cobra.Command) {
@@ -97,10 +99,11 @@ The export is a consistent point-in-time image, even while the volume is in use.
 			if err != nil {
 				return err
 			}
-			format, err := a.requestedFormat(cmd, &formats)
-			if err == nil {
-				format, err = exportFormat(format, s.String(), f.Path)
+			want, err := a.requestedFormat(cmd, &formats)
+			if err != nil {
+				return err
 			}
+			format, err := exportFormat(want, s.String(), f.Path)
 			if err == nil {
 				err = f.compress(format.Compression)
 			}
@@ -110,6 +113,9 @@ The export is a consistent point-in-time image, even while the volume is in use.
 				return err
 			case versions && s.Version != "":
 				return client.Usagef("rbd's export format 2 has all versions; name the volume without one: %s", s.Name)
+			}
+			if f.warn = format.Container == diskimage.Raw; f.warn && want.Container == "" && strings.Contains(filepath.Base(f.Path)+".", ".rbd.") {
+				a.Hint("%s will be a raw image without versions; --format rbd includes them", f.Path)
 			}
 			var res transfer.Result
 			err = a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
@@ -154,6 +160,11 @@ func (a *App) exportAs(ctx context.Context, m *Image, s Spec, container diskimag
 		return res, err
 	}
 	err = a.Write(f, func(w io.Writer) (err error) {
+		if f.warn {
+			if err := a.warnIfAmbiguous(ctx, st, f.compression); err != nil {
+				return err
+			}
+		}
 		contents := transfer.Contents(st)
 		if container == diskimage.QCOW2 {
 			contents, err = diskimage.NewQCOW2File(st, func(add func(off, n int64) error) error { return transfer.ListData(ctx, st, add) })

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -128,11 +129,21 @@ func pipedExport(export, filter, path string) error {
 		"end the name in .gz or .zst, or use a pipe: "+line)
 }
 
+// warnIfAmbiguous tells when an import would not recognize the raw export of a disk as raw.
+func (a *App) warnIfAmbiguous(ctx context.Context, disk diskimage.Disk, c diskimage.Compression) error {
+	raw, err := diskimage.LooksRaw(ctx, disk)
+	if err == nil && !raw {
+		a.Hint("the volume's own bytes look like an image or an archive; import this export with --format %s",
+			diskimage.Format{Container: diskimage.Raw, Compression: c})
+	}
+	return err
+}
+
 // compressByName sets the compression of a diff or a database's dump from the file's name.
 func (f *FileFlags) compressByName() error {
 	name := diskimage.ParseName(f.Path)
 	switch {
-	case name.Foreign != "" || name.Container != "":
+	case name.Foreign != "" || name.Container == diskimage.QCOW2:
 		return api.WithHint(fmt.Errorf("export to %s: this command does not write .%s files: %w", f.Path, cmp.Or(name.Foreign, string(name.Container)), atoll.ErrUnsupported),
 			"choose another name; one that ends in .gz or .zst compresses the file")
 	case name.Filter != "":
@@ -151,7 +162,11 @@ func (f *FileFlags) compress(c diskimage.Compression) error {
 
 // conversionHint tells how to make refused input importable. isFile is false for a pipe.
 func conversionHint(foreign *diskimage.ForeignError, path string, isFile bool, volume string) string {
-	const insist = "--format raw imports its bytes as they are"
+	literal := diskimage.Format{Container: diskimage.Raw}
+	if len(foreign.Layers) > 0 {
+		literal.Compression = foreign.Layers[0]
+	}
+	insist := "--format " + literal.String() + " takes it for a raw disk"
 	if foreign.Command == "" {
 		return insist
 	}
@@ -162,14 +177,18 @@ func conversionHint(foreign *diskimage.ForeignError, path string, isFile bool, v
 	if !isFile {
 		path, advice = "FILE", "to import the disk in it, save it as FILE, run this and import the result"
 	}
+	stem := path
+	if isDevice(path) { // /dev is no place for files
+		stem = filepath.Base(path)
+	}
 	var steps []string
 	for _, layer := range foreign.Layers {
-		plain := unusedPath(strings.TrimSuffix(path, "."+string(layer)), "")
+		plain := unusedPath(strings.TrimSuffix(stem, "."+string(layer)), "")
 		steps = append(steps, fmt.Sprintf("%s -dc %s > %s", layer.Program(), shellPath(path), shellPath(plain)))
-		path = plain
+		path, stem = plain, plain
 	}
 	steps = append(steps, strings.NewReplacer("{file}", shellPath(path), "{option}", shellPath(strings.ReplaceAll(path, ",", ",,")),
-		"{raw}", shellPath(unusedPath(path, ".raw"))).Replace(foreign.Command))
+		"{raw}", shellPath(unusedPath(stem, ".raw"))).Replace(foreign.Command))
 	return insist + "; " + advice + ": " + strings.Join(steps, " && ")
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 
 	"github.com/spf13/cobra"
 
@@ -129,20 +130,35 @@ func (a *App) importFile(cmd *cobra.Command, path string, want diskimage.Format,
 	return err
 }
 
-// checkName looks at a raw image whose name promises something else. It may be misnamed, or have
-// lost its first bytes, and that doubt is too much to overwrite a volume.
+// checkName compares what was found with what the path promises. The file may be misnamed or have
+// lost its first bytes, or a raw disk may start like an image. That is too much doubt to overwrite
+// a volume.
 func (a *App) checkName(src Source, path string, overwrite bool) error {
 	named, found := diskimage.ParseName(path), src.format()
-	misnamed := named.Container != "" || named.Driver != "" || found.Literal() && named != (diskimage.Name{})
+	if isDevice(path) && src.fileSize > 0 {
+		named.Format = diskimage.Format{Container: diskimage.Raw}
+	}
+	advice := "if it is a raw image, add --format " + found.String()
+	var misnamed bool
 	switch {
-	case found.Container != diskimage.Raw || !misnamed || src.Size == 0:
+	case named.Container == diskimage.Raw:
+		misnamed, advice = found != named.Format, fmt.Sprintf("say which it is: --format %s or --format %s", named.Format, found)
+	case found.Container == diskimage.Raw:
+		misnamed = named.Container != "" || named.Driver != "" || found.Literal() && named != (diskimage.Name{})
+	}
+	switch {
+	case !misnamed || src.Size == 0:
 		return nil
 	case overwrite:
-		return api.WithHint(fmt.Errorf("%s does not start as its name says, so it is damaged or misnamed: %w", src.name, atoll.ErrInvalid),
-			"if it is a raw image, add --format "+found.String())
+		return api.WithHint(fmt.Errorf("%s is %s by its content, but not by its name, so it may be damaged or misnamed: %w", src.name, found, atoll.ErrInvalid), advice)
 	}
-	a.Hint("%s is a raw image by its content, despite its name", src.name)
+	a.Hint("%s is imported as %s, by its content and despite its name", src.name, found)
 	return nil
+}
+
+func isDevice(path string) bool {
+	st, err := os.Stat(path)
+	return err == nil && st.Mode()&os.ModeDevice != 0
 }
 
 func (a *App) importSource(cmd *cobra.Command, src Source, o *ImportOptions, t TransferFlags) error {
@@ -167,6 +183,9 @@ func (a *App) importSource(cmd *cobra.Command, src Source, o *ImportOptions, t T
 	if err != nil {
 		return err
 	}
+	if rest := ExactSize(v.Properties, v.SizeBytes) - res.Bytes; o.overwrote && rest > 0 {
+		a.Hint("the image is smaller than %s: its last %s keep their old contents", v.Name, a.Size(rest))
+	}
 	return a.Show(v, func() {
 		fmt.Fprintf(a.Out, "%s: %s imported%s, %s of data%s\n", v.Name, a.Size(res.Bytes), src.origin(), a.Size(res.Data), address(v))
 	})
@@ -184,7 +203,7 @@ func (o *ImportOptions) allowsVersions() error {
 func (a *App) openQCOW2(cmd *cobra.Command, src Source, o *ImportOptions) (*diskimage.QCOW2Disk, error) {
 	if src.input.NeedsCopy() {
 		// The copy takes long, and a pipe cannot be read again.
-		if err := a.checkDestination(cmd, o); err != nil {
+		if err := a.checkDestination(cmd, o, src.input.DiskSize); err != nil {
 			return nil, err
 		}
 		p := a.NewProgress("unpacking", 0)
@@ -198,17 +217,25 @@ func (a *App) openQCOW2(cmd *cobra.Command, src Source, o *ImportOptions) (*disk
 	return disk, nil
 }
 
-// checkDestination fails if the server cannot be reached, or if the import's name is taken.
-func (a *App) checkDestination(cmd *cobra.Command, o *ImportOptions) error {
+// checkDestination fails if the server cannot be reached, if the import's name is taken, or if a
+// disk of that size will not fit.
+func (a *App) checkDestination(cmd *cobra.Command, o *ImportOptions, size int64) error {
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-		_, err := (&Image{C: c, Name: o.Req.Name}).Volume(ctx)
+		limit := o.Req.SizeBytes
+		v, err := (&Image{C: c, Name: o.Req.Name}).Volume(ctx)
 		switch {
 		case errors.Is(err, atoll.ErrNotExist):
-			return nil
-		case err == nil && !o.overwrite:
+		case err != nil:
+			return err
+		case !o.overwrite:
 			return fmt.Errorf("volume %q: %w", o.Req.Name, atoll.ErrExist)
+		default:
+			limit = v.SizeBytes
 		}
-		return err
+		if limit != 0 && size > RoundUp(limit) {
+			return fmt.Errorf("import %d bytes into a volume of %d: %w", size, RoundUp(limit), atoll.ErrTooLarge)
+		}
+		return nil
 	})
 }
 

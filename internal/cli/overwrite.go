@@ -3,6 +3,9 @@ package cli
 import (
 	"context"
 	"errors"
+	"slices"
+
+	"connectrpc.com/connect"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -12,11 +15,10 @@ import (
 
 // overwrite writes an image into an existing volume as its only client, so that it cannot
 // overwrite what others write meanwhile. It fails with ErrBusy while the volume has clients.
-// The old data are kept until the end only if the input may yet turn out to be damaged, because
-// that can take twice the space.
 func (a *App) overwrite(ctx context.Context, v *atollv1.Volume, src Source, t TransferFlags, force bool) (res transfer.Result, err error) {
-	inPlace := src.input == nil || src.format().Literal() && src.Size >= 0
+	inPlace := false
 	err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {
+		inPlace = !keepsOldData(ctx, c, v, src)
 		s := &diffStage{stageDisk: stageDisk{Image: &Image{C: c, Name: v.Name, Conns: t.Conns}, urls: v.Urls}, vol: v, stop: make(chan struct{})}
 		err := a.fenceIfBusy(ctx, c, v.Name, force, func() error {
 			return s.begin(ctx, &atollv1.BeginImportRequest{Name: v.Name, InPlace: inPlace})
@@ -35,7 +37,25 @@ func (a *App) overwrite(ctx context.Context, v *atollv1.Volume, src Source, t Tr
 		return nil
 	})
 	if !inPlace && errors.Is(err, atoll.ErrNoSpace) {
-		err = api.WithHint(err, "the old data are kept until the whole image has been read; a raw image with --format raw is written in place")
+		err = api.WithHint(err, "the old data are kept until the whole image has been read; a raw, uncompressed image needs no extra space")
 	}
 	return res, err
+}
+
+// keepsOldData reports whether an overwrite keeps a rollback point, which can take twice the space.
+// Decoded input needs one, because damage may show at its end. A raw pipe can only turn out too long
+// or to be a VHD, so it gets one only where that cannot make it fail.
+func keepsOldData(ctx context.Context, c *api.Client, v *atollv1.Volume, src Source) bool {
+	switch {
+	case !src.format().Literal():
+		return true
+	case src.Size >= 0 || v.QuotaBytes != 0:
+		return false
+	}
+	status, err := c.Cluster.GetStatus(ctx, connect.NewRequest(&atollv1.GetStatusRequest{}))
+	if err != nil || status.Msg.UsableFreeBytes < 2*v.SizeBytes {
+		return false
+	}
+	users, err := c.Users.ListUsers(ctx, connect.NewRequest(&atollv1.ListUsersRequest{}))
+	return err == nil && !slices.ContainsFunc(users.Msg.Users, func(u *atollv1.User) bool { return u.Name == v.Owner && u.QuotaBytes != 0 })
 }

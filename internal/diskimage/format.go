@@ -104,6 +104,8 @@ func ParseName(path string) Name {
 		ext = strings.TrimPrefix(filepath.Ext(strings.TrimSuffix(rest, "."+ext)), ".")
 	}
 	switch ext {
+	case "raw":
+		n.Container = Raw
 	case "qcow2", "qcow":
 		n.Container = QCOW2
 	case "vmdk", "vhdx", "vdi", "qed":

@@ -3,6 +3,7 @@ package diskimage
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"sync/atomic"
@@ -21,6 +22,8 @@ type Input struct {
 	Size int64
 	// Format is what was found: the outermost compression and, after Open, the container.
 	Format Format
+	// DiskSize is the size of the disk in a qcow2 image, and otherwise 0.
+	DiskSize int64
 
 	file     io.ReaderAt // nil if the bytes come only in order
 	head     window
@@ -112,15 +115,31 @@ func Open(r io.Reader, size int64, want Format) (*Input, error) {
 	return in, nil
 }
 
+// LooksRaw reports whether Open would take the bytes of a disk for a raw image.
+func LooksRaw(ctx context.Context, disk Disk) (bool, error) {
+	head, footer := make(window, min(disk.Size(), headSize)), make(window, min(disk.Size(), footerSize))
+	if len(head) == 0 {
+		return true, nil
+	}
+	if err := errors.Join(disk.ReadAt(ctx, head, 0), disk.ReadAt(ctx, footer, disk.Size()-int64(len(footer)))); err != nil {
+		return false, err
+	}
+	return detectCompression(head) == "" && detectContainer(head) == Raw && !cutInMagic(head) &&
+		foreignImage(head) == nil && foreignFile(head) == nil && foreignFooter(footer) == nil, nil
+}
+
 // identify finds the container, and refuses what the first bytes show to be unreadable.
 func (in *Input) identify() error {
 	switch in.Format.Container = detectContainer(in.head); in.Format.Container {
 	case RBD:
 		return nil
 	case QCOW2:
-		_, err := parseHeader(in.head)
+		h, err := parseHeader(in.head)
 		if foreign, ok := err.(*ForeignError); ok {
 			return in.refuse(foreign)
+		}
+		if err == nil {
+			in.DiskSize = int64(h.Size)
 		}
 		return err
 	}

@@ -337,6 +337,7 @@ func TestParseName(t *testing.T) {
 		"s.img.gz":     {Format: Format{Compression: Gzip}},
 		"s.qcow2.zstd": {Format: Format{QCOW2, Zstd}},
 		"s.qcow2.xz":   {Format: Format{QCOW2, XZ}, Filter: "xz -T0"},
+		"s.raw":        {Format: Format{Container: Raw}},
 		"s.lz4":        {Filter: "lz4"},
 		"s.vmdk":       {Foreign: "vmdk", Driver: "vmdk"},
 		"s.tar.gz":     {Format: Format{Compression: Gzip}, Foreign: "tar"},

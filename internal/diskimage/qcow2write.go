@@ -20,7 +20,7 @@ const (
 	sectorSize    = 512             // QEMU ignores a partial sector at the end of a disk
 )
 
-// Disk is what a QCOW2File is made of. It does not change.
+// Disk is the contents of a volume. They do not change.
 type Disk interface {
 	Size() int64
 	// ID identifies the contents for good, or is "".

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"runtime"
 	"syscall"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -23,7 +24,7 @@ type spool struct {
 }
 
 func newSpool(ctx context.Context, r io.Reader) (*spool, error) {
-	f, err := os.CreateTemp("", "atoll-image-")
+	f, err := createTemp()
 	if err != nil {
 		return nil, spoolError(err)
 	}
@@ -33,6 +34,17 @@ func newSpool(ctx context.Context, r io.Reader) (*spool, error) {
 		return nil, errors.Join(err, s.remove())
 	}
 	return s, nil
+}
+
+// createTemp prefers /var/tmp to the default /tmp, which is often in memory.
+func createTemp() (*os.File, error) {
+	const pattern = "atoll-image-"
+	if os.Getenv("TMPDIR") == "" && runtime.GOOS != "windows" {
+		if f, err := os.CreateTemp("/var/tmp", pattern); err == nil {
+			return f, nil
+		}
+	}
+	return os.CreateTemp("", pattern)
 }
 
 func (s *spool) fill(ctx context.Context, r io.Reader) error {
