@@ -119,6 +119,10 @@ func (v *Set) statVersion(ctx context.Context, r catalog.Medium, version string)
 	if err != nil {
 		return nbd.Info{}, err
 	}
+	// A client that is refused here still opens the version, but without block status.
+	if err := v.Settled(ctx, r.ID); err != nil {
+		return nbd.Info{}, err
+	}
 	view, err := medium.OpenView(ctx, v.MediumOptions(), r.ID, spec)
 	if err != nil {
 		return nbd.Info{}, err
