@@ -29,6 +29,7 @@ var layers = map[string]int{
 	"internal/qos":    2,
 	"internal/value":  2,
 
+	"internal/diskimage": 2,
 	"internal/rbdstream": 2,
 	"internal/rdb":       2,
 	"internal/replay":    2,
@@ -118,6 +119,7 @@ var foreign = map[string][]string{
 	"github.com/cockroachdb/pebble": {"internal/medium/pebblefs", "internal/medium/fs", "internal/medium/db"},
 	"github.com/hanwen/go-fuse":     {"internal/gateway/blockdev", "internal/gateway/fuse", "bench/files"},
 	"golang.org/x/net/webdav":       {"internal/gateway/http"},
+	"github.com/lima-vm":            {"internal/diskimage"},
 	"github.com/spf13/cobra":        {"internal/cli", "internal/cli/client", "internal/cli/rbd", "internal/cli/curve", "cmd/atoll"},
 }
 
