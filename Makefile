@@ -6,10 +6,17 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X main.version=$(VERSION)
 export CGO_ENABLED ?= 0
 
-.PHONY: build demo test test-short test-long compile compile-race race fuzz docs chaos chaos-devices suites suites-redis lint bench bench-files generate packages man clean
+.PHONY: build clients demo test test-short test-long compile compile-race race fuzz docs chaos chaos-devices suites suites-redis lint bench bench-files generate packages man clean
 
 build:            ## the static binary, bin/atoll
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/atoll ./cmd/atoll
+
+clients:          ## the client commands for macOS and Windows, in bin/SYSTEM-ARCH; "lint" checks their types
+	for target in darwin-arm64 darwin-amd64 windows-amd64; do \
+	  export GOOS=$${target%-*} GOARCH=$${target#*-}; \
+	  $(GO) build -trimpath . ./cbd ./mimei || exit; \
+	  $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/$$target/ ./cmd/atoll || exit; \
+	done
 
 demo: build       ## the main job end to end on real data; needs no root
 	bin/atoll demo --script tour --rm
@@ -24,7 +31,8 @@ test:             ## the tests, but for the longest
 test-short:       ## the quick tests; installs nothing
 	@GO=$(GO) bash scripts/test.sh short
 
-test-long: packages ## every test at its full size
+test-long:        ## every test at its full size
+	@ATOLL_LONG=1 bash scripts/packages.sh
 	@GO=$(GO) bash scripts/test.sh long
 
 compile:          # what the tests need, while packages are installed; "build" shares nothing with them
@@ -32,10 +40,10 @@ compile:          # what the tests need, while packages are installed; "build" s
 	@GO=$(GO) bash scripts/release.sh >/dev/null || [ $$? = 3 ]
 
 compile-race:     # what "race" links
-	@GOGC=400 CGO_ENABLED=1 $(GO) list -race -test -export . ./cbd ./cmd/... ./internal/... ./mimei >/dev/null
+	@GOGC=400 CGO_ENABLED=1 $(GO) list -race -test -export $(or $(RACE),. ./cbd ./cmd/... ./internal/... ./mimei) >/dev/null
 
-race: compile-race ## the quick tests under the race detector (needs a C compiler)
-	@GO=$(GO) bash scripts/test.sh race
+race: compile-race ## the quick tests under the race detector, of all packages or those in RACE (needs a C compiler)
+	@GO=$(GO) RACE='$(RACE)' bash scripts/test.sh race
 
 fuzz:             ## every fuzz target (or those matching FUZZ) for FUZZ_TIME, default 20s
 	@GO=$(GO) bash scripts/fuzz.sh

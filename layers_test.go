@@ -13,6 +13,8 @@ import (
 // layers gives every package its level; a package imports only lower ones. A
 // new package does not pass until it has a line here.
 var layers = map[string]int{
+	"scripts/portable": 0, // a check of make lint
+
 	"internal/atoll": 0,
 	"internal/host":  1,
 	"python":         1, // the embedded module
@@ -27,6 +29,7 @@ var layers = map[string]int{
 	"internal/qos":    2,
 	"internal/value":  2,
 
+	"internal/diskimage": 2,
 	"internal/rbdstream": 2,
 	"internal/rdb":       2,
 	"internal/replay":    2,
@@ -117,6 +120,8 @@ var foreign = map[string][]string{
 	"go.etcd.io/etcd":               {"internal/kv"},
 	"github.com/cockroachdb/pebble": {"internal/medium/pebblefs", "internal/medium/fs", "internal/medium/db"},
 	"github.com/hanwen/go-fuse":     {"internal/gateway/blockdev", "internal/gateway/fuse", "bench/files"},
+	"golang.org/x/net/webdav":       {"internal/gateway/http"},
+	"github.com/lima-vm":            {"internal/diskimage"},
 	"github.com/spf13/cobra":        {"internal/cli", "internal/cli/client", "internal/cli/rbd", "internal/cli/curve", "cmd/atoll"},
 }
 

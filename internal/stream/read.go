@@ -74,7 +74,9 @@ func (n *Nodes) order(seg atoll.SegmentID, members []atoll.NodeID, list *[atoll.
 			key /= 2
 		}
 		if !p.local {
-			key += int64(time.Millisecond)
+			key += int64(remoteCost)
+		} else if p.load.preferred(n.epoch) {
+			key -= int64(time.Minute)
 		}
 		if n.anySuspects() {
 			if now.IsZero() {

@@ -100,8 +100,8 @@ type Writer struct {
 	queued atomic.Int32 // entries given to submit that the core does not have yet
 
 	// The rest belongs to whoever has the turn: the goroutine of run, or one that
-	// appends (direct.go).
-	turn    sync.Mutex // held for memory work only
+	// appends or brings an answer (direct.go).
+	turn    sync.Mutex // held for nothing that waits
 	staged  staged
 	core    *writerCore
 	ring    [maxEntries]*Entry // by position modulo size
@@ -183,7 +183,7 @@ func OpenWriter(o WriterOptions) (*Writer, error) {
 	w.core = newWriterCore(coreConfig{
 		timeout: o.Timeout, idle: max(o.Idle, 0),
 		soft: 50 * time.Millisecond, hard: 250 * time.Millisecond, silent: time.Second,
-		segment: atoll.BlockNo(o.Policy.Segment), copies: o.Policy.Replicas, retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 16, bugs: activeBugs(),
+		segment: atoll.BlockNo(o.Policy.Segment), copies: o.Policy.Replicas, retry: 10 * time.Millisecond, retryMax: time.Second, pipe: 32, bugs: activeBugs(),
 	})
 	w.wg.Go(w.runCatalog)
 	w.wg.Go(w.run)
@@ -435,7 +435,7 @@ func (w *Writer) take(in input) bool {
 		w.core.stop(err)
 	}
 	w.collect()
-	w.apply(ev, in.entry)
+	w.apply(ev, in.entry, w.submit)
 	if w.core.stopped != nil {
 		w.end()
 		return false
@@ -464,8 +464,9 @@ func (w *Writer) lease() error {
 }
 
 // apply tells the core what happened and carries out what it decides. The lease
-// is checked after the answers came in (W1).
-func (w *Writer) apply(ev event, e *Entry) {
+// is checked after the answers came in (W1). Only the writer's goroutine may give it
+// more entries to take: it can hold an earlier one while others have the turn.
+func (w *Writer) apply(ev event, e *Entry, more <-chan *Entry) {
 	lease := w.lease()
 	ev.now, ev.valid = w.now(), lease == nil
 	w.excuseOutage(ev)
@@ -482,7 +483,7 @@ func (w *Writer) apply(ev event, e *Entry) {
 	}
 	for w.core.room() > 0 {
 		select {
-		case e := <-w.submit:
+		case e := <-more:
 			w.enqueue(e, ev)
 			continue
 		default:

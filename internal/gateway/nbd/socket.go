@@ -1,3 +1,5 @@
+//go:build linux
+
 package nbd
 
 import (
@@ -57,6 +59,8 @@ func wayOf(nc net.Conn) *way {
 	w := &way{nc: nc}
 	switch c := nc.(type) {
 	case *net.UnixConn:
+		w.raw, _ = c.SyscallConn()
+	case *host.Batched:
 		w.raw, _ = c.SyscallConn()
 	case *net.TCPConn:
 		w.raw, _ = c.SyscallConn()
@@ -238,7 +242,8 @@ func pollFor(fd int, events int16, limit *unix.Timespec) bool {
 
 // await waits a moment for something to read, off the poller, and reports
 // whether it came.
-func (s *socket) await(limit unix.Timespec) bool {
+func (s *socket) await(nanoseconds int64) bool {
+	limit := unix.NsecToTimespec(nanoseconds)
 	return pollFor(s.way.Load().fd, unix.POLLIN, &limit)
 }
 
