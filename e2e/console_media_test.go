@@ -103,10 +103,10 @@ func consoleVersions(b *browser, name string) {
 		b.submit("Snapshot")
 		b.seeIn("table", version)
 	}
-	snapshot("monday", "before the <b>upgrade</b>")
+	snapshot("monday", "before the upgrade")
 	snapshot("tuesday", "")
-	snapshot("mistake", "")
-	b.seeIn("table", "Current state", "before the <b>upgrade</b>")
+	snapshot("mistake", "<b>oops</b>")
+	b.seeIn("table", "Current state", "before the upgrade", "<b>oops</b>")
 
 	b.click("Actions for "+name+"@mistake", "Protect")
 	b.seeIn("table", "protected")
