@@ -58,6 +58,8 @@ type Call struct {
 	Object string // the name or path that it was about
 	Peer   string // address of a caller that nobody knows
 	Err    error  // why it was refused; nil if it was done
+	// Request and Response are the call's messages, as far as there are any. They may hold secrets.
+	Request, Response any
 }
 
 // Names is the tree of directories and media.

@@ -9,7 +9,7 @@ import (
 	"net/http/pprof"
 	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 	"unicode"
 
@@ -37,6 +37,7 @@ type Backend interface {
 	CreateVolume(ctx context.Context, req *atollv1.CreateVolumeRequest) (*atollv1.Volume, error)
 	Media(ctx context.Context, kind, after string, limit int) ([]*atollv1.Volume, error)
 	Volume(ctx context.Context, name string, open bool) (*atollv1.Volume, error)
+	CountMedia(ctx context.Context, req *atollv1.CountMediaRequest) (*atollv1.CountMediaResponse, error)
 	ResizeVolume(ctx context.Context, name string, size int64, shrink bool) (*atollv1.Volume, error)
 	SetRedundancy(ctx context.Context, req *atollv1.SetRedundancyRequest) (*atollv1.Volume, error)
 	RecoverVolume(ctx context.Context, req *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error)
@@ -279,36 +280,35 @@ type serverInterceptor struct {
 
 // noted tells of a call that changed something or was refused, once: at the server
 // where it came in.
-func (i serverInterceptor) noted(ctx context.Context, req connect.AnyRequest, err error) {
+func (i serverInterceptor) noted(ctx context.Context, req connect.AnyRequest, response any, err error) {
 	what, changes := inWords(req.Spec().Procedure)
 	if changes && !Forwarded(ctx) && CallerOf(ctx).Member == "" || err != nil {
-		if kind := kindOf(ctx); kind != "" {
-			what = strings.Replace(what, "volume", kind, 1)
-		}
-		i.calls.Noted(ctx, Call{What: what, Object: objectOf(req.Any()), Err: err})
+		i.calls.Noted(ctx, Call{What: what, Object: objectOf(req.Any()), Request: req.Any(), Response: response, Err: err})
 	}
 }
 
 type kindKey struct{}
 
-// NoteKind says what the call in ctx is about, such as a "file system". Its event has that in the
-// place of "volume", which the names of procedures use for all media. Only the first call counts.
-func NoteKind(ctx context.Context, word string) {
-	if kind, ok := ctx.Value(kindKey{}).(*atomic.Pointer[string]); ok {
-		kind.CompareAndSwap(nil, &word)
+// NoteKind records the kind of a medium that the call in ctx has found. The call's event needs it
+// when the medium may be gone.
+func NoteKind(ctx context.Context, name, kind string) {
+	if kinds, ok := ctx.Value(kindKey{}).(*sync.Map); ok {
+		kinds.LoadOrStore(name, kind)
 	}
 }
 
-// kindOf returns what NoteKind has said, or "".
-func kindOf(ctx context.Context) string {
-	if kind, ok := ctx.Value(kindKey{}).(*atomic.Pointer[string]); ok && kind.Load() != nil {
-		return *kind.Load()
+// NotedKind returns what NoteKind has recorded first for a name, or "".
+func NotedKind(ctx context.Context, name string) string {
+	if kinds, ok := ctx.Value(kindKey{}).(*sync.Map); ok {
+		if kind, ok := kinds.Load(name); ok {
+			return kind.(string)
+		}
 	}
 	return ""
 }
 
 // looks are the first words of calls that change nothing that is worth a note.
-var looks = []string{"get", "list", "diagnose", "check", "diff", "keep", "authenticate", "join"}
+var looks = []string{"get", "list", "count", "diagnose", "check", "diff", "keep", "authenticate", "join"}
 
 // inWords turns "/atoll.v1.VolumeService/DeleteVolume" into "delete volume", and
 // tells whether the call changes something.
@@ -332,7 +332,7 @@ func objectOf(request any) string {
 		return ""
 	}
 	r := m.ProtoReflect()
-	for _, name := range []protoreflect.Name{"name", "path", "from", "server", "id"} {
+	for _, name := range []protoreflect.Name{"name", "path", "from", "medium", "user", "server", "id"} {
 		if f := r.Descriptor().Fields().ByName(name); f != nil && !f.IsList() && r.Has(f) {
 			return r.Get(f).String()
 		}
@@ -351,10 +351,10 @@ func (i serverInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
 		ctx, cancel := i.begin(ctx, req.Spec(), req.Header())
 		defer cancel()
-		ctx = context.WithValue(ctx, kindKey{}, new(atomic.Pointer[string]))
+		ctx = context.WithValue(ctx, kindKey{}, new(sync.Map))
 		who := CallerOf(ctx)
 		if err := i.rights.Authorize(ctx, who, req.Any()); err != nil {
-			i.noted(ctx, req, err)
+			i.noted(ctx, req, nil, err)
 			return nil, toConnect(err)
 		}
 		resp, err := next(ctx, req)
@@ -364,7 +364,7 @@ func (i serverInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		if err != nil {
 			return nil, toConnect(err)
 		}
-		i.noted(ctx, req, nil)
+		i.noted(ctx, req, resp.Any(), nil)
 		return resp, nil
 	}
 }

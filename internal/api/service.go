@@ -74,6 +74,10 @@ func (s volumeService) GetVolume(ctx context.Context, r *connect.Request[atollv1
 	return reply(s.b.Volume(ctx, r.Msg.Name, r.Msg.Open))
 }
 
+func (s volumeService) CountMedia(ctx context.Context, r *connect.Request[atollv1.CountMediaRequest]) (*connect.Response[atollv1.CountMediaResponse], error) {
+	return reply(s.b.CountMedia(ctx, r.Msg))
+}
+
 func (s volumeService) ResizeVolume(ctx context.Context, r *connect.Request[atollv1.ResizeVolumeRequest]) (*connect.Response[atollv1.Volume], error) {
 	return reply(s.b.ResizeVolume(ctx, r.Msg.Name, r.Msg.SizeBytes, r.Msg.Shrink))
 }

@@ -21,6 +21,10 @@ type Event struct {
 	Object string    `json:"object,omitempty"` // to what
 	Actor  string    `json:"actor,omitempty"`  // by whom, if somebody did it
 	Server string    `json:"server,omitempty"` // host that noted it
+
+	MediumKind MediumKind `json:"medium_kind,omitempty"` // of the object, if that is a medium
+	Version    string     `json:"version,omitempty"`     // of that medium
+	Related    string     `json:"related,omitempty"`     // a second medium's name
 }
 
 const (
@@ -36,7 +40,7 @@ func (c *Catalog) Note(ctx context.Context, e Event) error {
 	if e.Time.IsZero() {
 		e.Time = now()
 	}
-	for _, s := range []*string{&e.Text, &e.Object, &e.Actor, &e.Server} {
+	for _, s := range []*string{&e.Text, &e.Object, &e.Actor, &e.Server, &e.Version, &e.Related} {
 		if len(*s) > maxEventText {
 			*s = strings.ToValidUTF8((*s)[:maxEventText], "") + "…"
 		}

@@ -109,7 +109,7 @@ func (c *Catalog) tryAcquire(ctx context.Context, id atoll.MediumID, s *Session,
 	if !h.Clean || h.Since == 0 {
 		h.Since = h.Epoch
 	}
-	h.Clean, h.Keys = false, nil
+	h.Clean, h.Keys, h.Summary = false, nil, nil
 	w := c.mark()
 	t := Txn{
 		If:   []Cmp{{Key: headKey(id), Rev: got[0].Mod}, {Key: recordKey(id), Rev: got[1].Mod}, {Key: keyRestored}, s.alive()},

@@ -387,6 +387,8 @@ type Head struct {
 	// Keys is the number of keys of a closed database, if it is known and none of them expires.
 	// Acquiring drops it, also in a program that does not know the field.
 	Keys *int64 `json:"keys,omitempty"`
+	// Summary describes a medium that was closed cleanly. Acquiring drops it, like Keys.
+	Summary *Summary `json:"summary,omitempty"`
 	// Manifest is the last manifest written; nil before the first.
 	Manifest *BlockRef `json:"manifest,omitempty"`
 	// Next is the ordinal that the next segment gets.

@@ -108,7 +108,7 @@ func (s *Monitor) updateDefects(ctx context.Context, o *mediaset.Handle, incompl
 func (s *Monitor) RecordCheck(ctx context.Context, rec catalog.Medium, readAll bool, r *atollv1.CheckVolumeResponse) (err error) {
 	key := func(code catalog.DefectCode) catalog.DefectKey { return catalog.DefectKey{Medium: rec.ID, Code: code} }
 	set := func(code catalog.DefectCode, level, detail string) {
-		s.note(ctx, catalog.Event{Kind: "medium", Level: level, Object: rec.Name, Text: "was checked: " + detail})
+		s.note(ctx, catalog.Event{Kind: "medium", Level: level, Object: rec.Name, MediumKind: rec.Kind, Text: "was checked: " + detail})
 		err = errors.Join(err, s.cat.SetDefect(ctx, key(code), mediaset.NewDefect(rec, detail)))
 	}
 	unset := func(codes ...catalog.DefectCode) {

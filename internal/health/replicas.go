@@ -148,7 +148,7 @@ func (a *ReplicaAudit) revise(ctx context.Context, id atoll.MediumID, old, p cat
 	if _, err := s.cat.UpdateMedium(ctx, rec); err != nil || p.Replicas == old.Replicas {
 		return err
 	}
-	s.note(ctx, catalog.Event{Kind: "medium", Object: rec.Name, Text: fmt.Sprintf("gets %d replicas instead of %d, as nodes have joined", p.Replicas, old.Replicas)})
+	s.note(ctx, catalog.Event{Kind: "medium", Object: rec.Name, MediumKind: rec.Kind, Text: fmt.Sprintf("gets %d replicas instead of %d, as nodes have joined", p.Replicas, old.Replicas)})
 	return nil
 }
 

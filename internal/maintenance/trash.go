@@ -80,12 +80,15 @@ func (w *Worker) ExpireTrash(ctx context.Context, now time.Time, c *Scarcity) er
 			}
 			continue
 		}
+		event := catalog.Event{Kind: "medium", Text: "deleted permanently: its time in the trash is over", Object: m.Name, MediumKind: m.Kind}
 		if expires := all[id].Expires; expires.After(now) {
+			event.Level, event.Text = "warn", "deleted permanently before its time in the trash was over: the cluster is nearly full"
 			c.since = time.Time{} // what is deleted now gives room back
 			w.log.Warn("medium purged from the trash early: the cluster is nearly full", "medium", id, "name", m.Name, "expires", expires, "used", used)
 		} else {
 			w.log.Info("medium purged from the trash", "medium", id, "name", m.Name, "expires", expires)
 		}
+		w.note(ctx, event)
 	}
 	return errors.Join(errs...)
 }

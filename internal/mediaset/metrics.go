@@ -12,8 +12,8 @@ import (
 
 // opTimes are how long operations on media take.
 type opTimes struct {
-	vec                               *prometheus.HistogramVec
-	read, write, flush, discard, open prometheus.Observer
+	vec                         *prometheus.HistogramVec
+	read, write, flush, discard prometheus.Observer
 }
 
 func newOpTimes(reg prometheus.Registerer) *opTimes {
@@ -23,14 +23,15 @@ func newOpTimes(reg prometheus.Registerer) *opTimes {
 	}, []string{"type", "op"})
 	reg.MustRegister(vec)
 	of := func(op string) prometheus.Observer { return vec.WithLabelValues(string(catalog.KindVolume), op) }
-	return &opTimes{vec, of("read"), of("write"), of("flush"), of("discard"), of("open")}
+	of("open") // so that the series exists from the start
+	return &opTimes{vec, of("read"), of("write"), of("flush"), of("discard")}
 }
 
-// Timed measures an operation on a volume until the returned function is called.
-func (v *Set) Timed(op string) func() {
+// Timed measures an operation on a medium until the returned function is called.
+func (v *Set) Timed(kind catalog.MediumKind, op string) func() {
 	begun := time.Now()
 	return func() {
-		v.ops.vec.WithLabelValues(string(catalog.KindVolume), op).Observe(time.Since(begun).Seconds())
+		v.ops.vec.WithLabelValues(string(kind), op).Observe(time.Since(begun).Seconds())
 	}
 }
 
@@ -56,9 +57,9 @@ func (d *mediaDescs) all() []*prometheus.Desc {
 
 func newMediaDescs() mediaDescs {
 	return mediaDescs{
-		ops:      desc("media_ops_total", "Operations on media since they were opened here.", "type", "name", "op"),
+		ops:      desc("media_ops_total", "Block operations on media since they were opened here. The type is volume, fs or db.", "type", "name", "op"),
 		bytes:    desc("media_bytes_total", "Bytes read from and written to media since they were opened here.", "type", "name", "op"),
-		size:     desc("media_size_bytes", "Size of media: as users see it, with data in it, and stored in segments (one replica).", "type", "name", "kind"),
+		size:     desc("media_size_bytes", "Size of media: as users see it (volumes only), with data in it, and stored in segments (one replica).", "type", "name", "kind"),
 		segments: desc("segments", "Segments of media that are open here: open, sealed (replicated), coded, of all these degraded, and dropped ones that are still on disks.", "state"),
 		pending:  desc("repair_pending_copies", "Replicas of segments of open media that are missing or not verified."),
 		open:     desc("media_open", "Media that are open here.", "type"),
@@ -81,7 +82,6 @@ func (c mediaCollector) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c mediaCollector) Collect(out chan<- prometheus.Metric) {
-	const kind = "volume"
 	d := newMediaDescs()
 	gauge := func(d *prometheus.Desc, v int64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(v), labels...)
@@ -89,14 +89,16 @@ func (c mediaCollector) Collect(out chan<- prometheus.Metric) {
 	count := func(d *prometheus.Desc, v int64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(v), labels...)
 	}
-	var open, pending int64
+	var pending int64
+	open := map[catalog.MediumKind]int64{}
 	segments := map[string]int{"open": 0, "sealed": 0, "coded": 0, "degraded": 0, "dropped": 0}
 	for _, o := range c.v.Handles() {
 		if !o.Usable() {
 			continue
 		}
-		open++
-		m, v, name := o.Medium.Stats(), o.Volume.Stats(), o.Name
+		rec := o.Medium.Info()
+		open[rec.Kind]++
+		m, v, name, kind := o.Medium.Stats(), o.Volume.Stats(), o.Name, string(rec.Kind)
 		count(d.ops, v.Reads, kind, name, "read")
 		count(d.ops, v.Writes, kind, name, "write")
 		count(d.ops, v.Discards, kind, name, "discard")
@@ -109,7 +111,9 @@ func (c mediaCollector) Collect(out chan<- prometheus.Metric) {
 			count(d.files, f.Count, name, f.Op)
 			out <- prometheus.MustNewConstMetric(d.fileTime, prometheus.CounterValue, f.Took.Seconds(), name, f.Op)
 		}
-		gauge(d.size, o.Volume.Size(), kind, name, "logical")
+		if rec.Kind == catalog.KindVolume { // the others have no size of their own
+			gauge(d.size, o.Volume.Size(), kind, name, "logical")
+		}
 		gauge(d.size, v.MappedBlocks*atoll.BlockSize, kind, name, "unique")
 		gauge(d.size, m.Stored+m.Log, kind, name, "stored")
 		seen, hidden := countVersions(o.Volume.Versions())
@@ -124,11 +128,12 @@ func (c mediaCollector) Collect(out chan<- prometheus.Metric) {
 	for state, n := range segments {
 		gauge(d.segments, int64(n), state)
 	}
-	gauge(d.open, open, kind)
 	views, imports := c.v.counts()
-	gauge(d.views, views, kind)
-	gauge(d.imports, imports, kind)
-
+	for _, kind := range []catalog.MediumKind{catalog.KindVolume, catalog.KindFS, catalog.KindDB} {
+		gauge(d.open, open[kind], string(kind))
+		gauge(d.views, views[kind], string(kind))
+	}
+	gauge(d.imports, imports, string(catalog.KindVolume))
 }
 
 // countVersions counts the versions that users see and the others.
@@ -144,7 +149,7 @@ func countVersions(list []medium.Version) (seen, hidden int64) {
 }
 
 // counts tells how many views are open and imports under way.
-func (v *Set) counts() (views, imports int64) {
+func (v *Set) counts() (views map[catalog.MediumKind]int64, imports int64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, o := range v.mu.open {
@@ -152,7 +157,11 @@ func (v *Set) counts() (views, imports int64) {
 			imports++
 		}
 	}
-	return int64(len(v.mu.viewed)), imports
+	views = map[catalog.MediumKind]int64{}
+	for _, w := range v.mu.viewed {
+		views[w.view.Info().Kind]++
+	}
+	return views, imports
 }
 
 // Usable reports whether a volume was opened and can be asked.

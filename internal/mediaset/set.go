@@ -211,7 +211,7 @@ func Resolve(o *Handle, spec medium.VersionSpec) (medium.Version, error) {
 	st := o.State()
 	v, err := st.Resolve(spec)
 	if err != nil {
-		return v, api.WithHint(fmt.Errorf("volume %q: %w", o.Name, err), fmt.Sprintf("%q lists what exists", "atoll volume versions "+o.Name))
+		return v, api.WithHint(fmt.Errorf("volume %q: %w", o.Name, err), fmt.Sprintf("%q lists what exists", "atoll versions "+o.Name))
 	}
 	return v, nil
 }

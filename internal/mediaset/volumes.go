@@ -193,11 +193,12 @@ func (v *Set) FindAny(ctx context.Context, name string) (catalog.Medium, error) 
 		}
 	}
 	if errors.Is(err, atoll.ErrNotExist) {
-		return rec, api.WithHint(fmt.Errorf("volume %q: %w", name, atoll.ErrNotExist), `"atoll volume ls" lists the volumes, "atoll volume trash ls" the removed ones`)
+		return rec, api.WithHint(fmt.Errorf("volume %q: %w", name, atoll.ErrNotExist), `"atoll ls" lists the media, "atoll trash ls" the removed ones`)
 	}
 	if err != nil {
 		return rec, fmt.Errorf("volume %q: %w", name, err)
 	}
+	api.NoteKind(ctx, rec.Name, string(rec.Kind))
 	return rec, nil
 }
 
@@ -285,7 +286,7 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 		opts.Force, opts.Patient = v.IsForced(rec.ID), v.patience(rec)
 		opts.Trashed = rec.State == catalog.MediumTrashed // its checker says so; nobody else finds one
 		if m, err = medium.Open(ctx, opts, rec.ID); err == nil && !before.Process.IsZero() && !before.Clean {
-			v.note(ctx, catalog.Event{Kind: "medium", Text: "taken over from a primary whose lease had expired", Object: rec.Name})
+			v.note(ctx, catalog.Event{Kind: "medium", Text: "taken over from a primary whose lease had expired", Object: rec.Name, MediumKind: rec.Kind})
 		} else if errors.Is(err, atoll.ErrBusy) {
 			err = moved{err}
 		}
@@ -326,7 +327,7 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 		if o.swapped {
 			v.applyQuotas(ctx, o)
 		}
-		v.ops.open.Observe(time.Since(begun).Seconds())
+		v.ops.vec.WithLabelValues(string(rec.Kind), "open").Observe(time.Since(begun).Seconds())
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -513,6 +514,7 @@ func (v *Set) shut(o *Handle) error {
 	if err != nil {
 		o.Medium.Doubt()
 	}
+	o.Medium.LeaveSummary(o.Summary())
 	v.recordGarbage(ctx, o)
 	return errors.Join(err, o.Medium.HandOver(ctx, o.heir))
 }

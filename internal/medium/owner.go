@@ -16,10 +16,11 @@ import (
 // shell around the steps in head.go.
 type owner struct {
 	catalog *catalog.Catalog
-	sem     chan struct{}         // room for one: whoever changes the head
-	lose    func(err error)       // called when the epoch turns out to be lost
-	follows bool                  // the end of a session is not that of the ownership
-	keys    atomic.Pointer[int64] // see LeaveKeyCount
+	sem     chan struct{}                   // room for one: whoever changes the head
+	lose    func(err error)                 // called when the epoch turns out to be lost
+	follows bool                            // the end of a session is not that of the ownership
+	keys    atomic.Pointer[int64]           // see LeaveKeyCount
+	summary atomic.Pointer[catalog.Summary] // see LeaveSummary
 	mu      struct {
 		sync.Mutex
 		head    catalog.Head
@@ -117,7 +118,7 @@ func (o *owner) leave(ctx context.Context, heir atoll.UUID, clean bool) error {
 	if heir.IsZero() {
 		return o.change(ctx, func(h catalog.Head) (catalog.Head, error) {
 			if clean {
-				h.Keys = o.keys.Load()
+				h.Keys, h.Summary = o.keys.Load(), o.summary.Load()
 			}
 			return headLeft(h, heir, clean), nil
 		})

@@ -55,6 +55,12 @@ type Version struct {
 // Hidden reports whether a version is one that users do not see.
 func (v *Version) Hidden() bool { return v.Flags&(FlagDeleting|FlagInternal) != 0 }
 
+// PropBeforeRestore marks the version in which a restore saved the state that it replaced.
+const PropBeforeRestore = "atoll.before-restore"
+
+// BeforeRestore reports whether a version holds a state that a restore replaced.
+func (v *Version) BeforeRestore() bool { return v.Props[PropBeforeRestore] != "" }
+
 // Limits of a version.
 const (
 	MaxMemo  = 4096 // bytes
@@ -152,10 +158,10 @@ func (s VersionSpec) String() string {
 func (s *State) Resolve(spec VersionSpec) (Version, error) {
 	var v *Version
 	switch {
-	case spec.Last:
+	case spec.Last: // a state that a restore rejected is the last only if there is no other
 		for i := range s.Versions {
-			if !s.Versions[i].Hidden() {
-				v = &s.Versions[i]
+			if x := &s.Versions[i]; !x.Hidden() && (v == nil || v.BeforeRestore() || !x.BeforeRestore()) {
+				v = x
 			}
 		}
 	case spec.Release:

@@ -28,3 +28,6 @@ func (m *Medium) SetSoleWriter(ctx context.Context, id atoll.UUID) error {
 
 // LeaveKeyCount has a clean Close store catalog.Head.Keys.
 func (m *Medium) LeaveKeyCount(keys int64) { m.own.keys.Store(&keys) }
+
+// LeaveSummary has a clean Close store catalog.Head.Summary.
+func (m *Medium) LeaveSummary(s catalog.Summary) { m.own.summary.Store(&s) }

@@ -73,7 +73,7 @@ func (rt *Router) Move(ctx context.Context, rec catalog.Medium, heir catalog.Pro
 		return nil, fmt.Errorf("%q was closed here, but server %s failed to open it: %w", rec.Name, heir.Host, err)
 	}
 	rt.log.Info("medium moved", "medium", rec.ID, "name", rec.Name, "to", heir.Host, "closed", closed, "dur", time.Since(begun))
-	rt.note(ctx, catalog.Event{Kind: "medium", Text: "moved to server " + heir.Host + " (" + heir.API + ")", Object: rec.Name})
+	rt.note(ctx, catalog.Event{Kind: "medium", Text: "moved to server " + heir.Host + " (" + heir.API + ")", Object: rec.Name, MediumKind: rec.Kind})
 	return out.Msg, nil
 }
 

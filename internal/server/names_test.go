@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/maintenance"
 	"github.com/atollstore/atoll/internal/qos"
 )
@@ -164,6 +165,12 @@ func trash(t *testing.T, s *Server, c *api.Client) {
 	if err := s.worker.ExpireTrash(ctx, time.Now().Add(100*time.Minute), &room); err != nil || !slices.Equal(left(), []string{"q/r"}) {
 		t.Errorf("expired: %v %v", left(), err)
 	}
+	eventually(t, "the expiry is in the events", func() bool {
+		events, _, _ := s.cat.Events(ctx, "")
+		return slices.ContainsFunc(events, func(e catalog.Event) bool {
+			return e.Object == "t/a" && e.MediumKind == catalog.KindVolume && strings.HasPrefix(e.Text, "deleted permanently")
+		})
+	})
 	if r, err := c.Trash.PurgeTrash(ctx, message(&atollv1.PurgeTrashRequest{ExpiredBefore: soon})); err != nil || r.Msg.Removed != 0 {
 		t.Errorf("purged %v %v", r, err)
 	}

@@ -62,6 +62,7 @@ func TestRights(t *testing.T) {
 		{true, true, &atollv1.DiagnoseRequest{}},
 		{true, true, &atollv1.JoinRequest{}},
 		{true, true, &atollv1.ListVolumesRequest{}},
+		{true, true, &atollv1.CountMediaRequest{}},
 		{true, true, &atollv1.ListTrashRequest{}},
 		{true, true, &atollv1.ListUsersRequest{}},
 		{true, true, &atollv1.ListTasksRequest{}},

@@ -37,6 +37,7 @@ func TestRouting(t *testing.T) {
 	t.Run("without memory", r.withoutMemory)
 	t.Run("private metrics", r.privateMetrics)
 	t.Run("words for kinds", r.wordsForKinds)
+	t.Run("listings", r.listings)
 	t.Run("frozen server", r.frozenServer)
 }
 

@@ -50,7 +50,7 @@ func TestTexts(t *testing.T) {
 	says(err, atoll.ErrExist, `restore "disk1" to "disk1": that name is taken`)
 }
 
-// What only an open volume knows is not told as zero of a closed one.
+// What only an open volume knows is not told as zero of a closed one. A new one is known to be empty.
 func TestClosedVolumesTellNoZeros(t *testing.T) {
 	t.Parallel()
 	s := start(t, testConfig(t, testDir(t)), Options{})
@@ -65,7 +65,7 @@ func TestClosedVolumesTellNoZeros(t *testing.T) {
 		}
 		return l.Msg.Volumes[0]
 	}
-	if v := look(); v.Open || v.Versions != nil || v.Last != nil || v.Release != nil || v.MappedBytes != nil || v.LogBytes != nil {
+	if v := look(); v.Open || v.Versions == nil || v.GetVersions() != 0 || v.GetMappedBytes() != 0 || v.LogBytes != nil || v.LiveBytes != nil {
 		t.Errorf("closed: %v", v)
 	}
 	backup(t, c, "g1", "disk1")

@@ -204,7 +204,7 @@ func changes(t *testing.T, s *Server, c *api.Client, one, two *atollv1.Version) 
 	}
 	s.volumes.Release(dev)
 	l, err := c.Versions.ListVersions(ctx, message(&atollv1.ListVersionsRequest{Name: "dir/disk1", Exact: true}))
-	if err != nil || len(l.Msg.Versions) != 3 || l.Msg.CurParent != one.Number || l.Msg.Release != one.Number || l.Msg.Last != back.Msg.Saved.Number {
+	if err != nil || len(l.Msg.Versions) != 3 || l.Msg.CurParent != one.Number || l.Msg.Release != one.Number || l.Msg.Last != two.Number {
 		t.Fatalf("listed %v %v", l, err)
 	}
 	// "one" shares all it has with the working state that went back to it; the

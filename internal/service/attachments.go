@@ -76,7 +76,7 @@ func parseAttachmentID(text string) (id atoll.UUID, err error) {
 // noteFenced records an event for each attachment and returns their messages.
 func (b *Backend) noteFenced(ctx context.Context, rec catalog.Medium, fenced []mediaset.Attachment) []*atollv1.Attachment {
 	for _, a := range fenced {
-		b.note(ctx, catalog.Event{Kind: "medium", Text: "attachment on " + a.Host + " fenced", Object: rec.Name})
+		b.note(ctx, catalog.Event{Kind: "medium", Text: "attachment on " + a.Host + " fenced", Object: rec.Name, MediumKind: rec.Kind})
 	}
 	return attachmentMessages(fenced, nil)
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -167,8 +168,8 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 	if err := b.checkParent(ctx, r.Name, r.NoParents); err != nil {
 		return nil, err
 	}
-	api.NoteKind(ctx, mediaset.KindName(kind))
-	defer b.volumes.Timed("create")()
+	api.NoteKind(ctx, r.Name, string(kind))
+	defer b.volumes.Timed(kind, "create")()
 	rec, err := medium.Create(ctx, b.volumes.MediumOptions(), m)
 	if err != nil {
 		return nil, mediaset.Named(mediaset.Taken("create "+mediaset.KindName(kind), r.Name, err), m)
@@ -197,39 +198,53 @@ func (b *Backend) Volumes(ctx context.Context, after string, limit int) ([]*atol
 func (b *Backend) Media(ctx context.Context, what, after string, limit int) ([]*atollv1.Volume, error) {
 	out, err := b.listMedia(ctx, what, after, limit)
 	if err == nil {
-		b.addRemoteUsage(ctx, &atollv1.ListVolumesRequest{Kind: what, After: after, Limit: int32(limit)}, out)
+		page := &atollv1.ListVolumesRequest{Kind: what, After: after, Limit: int32(limit)}
+		b.addRemoteUsage(ctx, out, func(ctx context.Context, c *api.Client) ([]*atollv1.Volume, error) {
+			r, err := c.Volumes.ListVolumes(ctx, connect.NewRequest(page))
+			if err != nil {
+				return nil, err
+			}
+			return r.Msg.Volumes, nil
+		})
 	}
 	return out, err
 }
 
+const (
+	// allKinds selects media of every kind in a listing.
+	allKinds = "all"
+	// maxPage is the most media that one call lists.
+	maxPage = 1000
+)
+
 // listMedia lists a page of media without asking other servers.
 func (b *Backend) listMedia(ctx context.Context, what, after string, limit int) ([]*atollv1.Volume, error) {
 	kind, err := mediaset.ParseKind(what)
-	if err != nil {
+	if err != nil && what != allKinds {
 		return nil, err
 	}
 	var out []*atollv1.Volume
 	g := b.glance()
-	for len(out) < limit {
-		recs, err := b.cat.Media(ctx, after, limit)
+	for scan := limit; len(out) < limit; scan = maxPage { // small pages would be many if the kind is rare
+		recs, err := b.cat.Media(ctx, after, scan)
 		if err != nil {
 			return nil, err
 		}
 		for _, r := range recs {
-			if r.Kind == kind && r.State == catalog.MediumLive && len(out) < limit {
+			if (r.Kind == kind || what == allKinds) && r.State == catalog.MediumLive && len(out) < limit {
 				out = append(out, b.describeAt(g, r))
 			}
 		}
-		if len(recs) < limit {
+		if len(recs) < scan {
 			break
 		}
 		after = recs[len(recs)-1].Name
 	}
-	return out, b.nameServers(ctx, out)
+	return out, b.addHeads(ctx, out)
 }
 
-// nameServers fills in which servers own media.
-func (b *Backend) nameServers(ctx context.Context, media []*atollv1.Volume) error {
+// addHeads fills in what the heads of media say.
+func (b *Backend) addHeads(ctx context.Context, media []*atollv1.Volume) error {
 	ids := make([]atoll.MediumID, 0, len(media))
 	for _, v := range media {
 		id, err := atoll.ParseMediumID(v.Id)
@@ -243,7 +258,9 @@ func (b *Backend) nameServers(ctx context.Context, media []*atollv1.Volume) erro
 		return err
 	}
 	for i, v := range media {
-		v.ServedBy, v.Server = b.servedBy(heads[ids[i]])
+		if h, ok := heads[ids[i]]; ok {
+			b.addHead(v, h)
+		}
 	}
 	return nil
 }
@@ -267,7 +284,7 @@ func (b *Backend) servedBy(h catalog.Head) (id, name string) {
 func (b *Backend) findWorkingState(ctx context.Context, name string, _ *atollv1.GetVolumeRequest) (catalog.Medium, error) {
 	name, spec, err := mediaset.SplitSpec(name)
 	if err == nil && !spec.IsZero() {
-		err = api.WithHint(fmt.Errorf("volume %q: a version was named: %w", name, atoll.ErrInvalid), "\"atoll volume versions "+name+"\" shows its versions")
+		err = api.WithHint(fmt.Errorf("volume %q: a version was named: %w", name, atoll.ErrInvalid), "\"atoll versions "+name+"\" shows its versions")
 	}
 	if err != nil {
 		return catalog.Medium{}, err
@@ -289,7 +306,7 @@ func (b *Backend) getVolumeHere(ctx context.Context, rec catalog.Medium, r *atol
 		v.Parent, v.KeptBytes = b.parentName(ctx, *rec.Parent), b.keptFor(ctx, rec)
 	}
 	if h, err := b.cat.Head(ctx, rec.ID); err == nil {
-		v.ServedBy, v.Server = b.servedBy(h)
+		b.addHead(v, h)
 	}
 	return v, nil
 }
@@ -368,19 +385,14 @@ func (b *Backend) describeAt(g glance, r catalog.Medium) *atollv1.Volume {
 
 // describeOpen adds what only an open volume tells.
 func describeOpen(v *atollv1.Volume, o *mediaset.Handle) {
-	ms, vs, st := o.Medium.Stats(), o.Volume.Stats(), o.State()
+	ms := o.Medium.Stats()
 	v.Open, v.Epoch, v.SizeBytes = true, uint64(ms.Epoch), o.Volume.Size()
-	v.MappedBytes = proto.Int64(vs.MappedBlocks * atoll.BlockSize)
+	addSummary(v, o.Summary())
 	// What open segments hold since before the mark is in neither of the two, but all
 	// that lives is in some segment.
 	v.LogBytes, v.LiveBytes, v.Segments = proto.Int64(max(ms.Stored+ms.Log, ms.Live)), proto.Int64(ms.Live), proto.Int32(int32(ms.Segments))
 	v.CodedBytes, v.RawBytes = proto.Int64(ms.Coded), proto.Int64(ms.Raw)
 	v.ReclaimableBytes, v.ShortSegments = proto.Int64(ms.Reclaimable), proto.Int32(int32(ms.Unverified))
-	seen := mediaset.Visible(st)
-	v.Release, v.Versions, v.Last = proto.Uint64(st.Release), proto.Int32(int32(len(seen))), proto.Uint64(0)
-	if n := len(seen); n > 0 {
-		v.Last = proto.Uint64(seen[n-1].Number)
-	}
 }
 
 // mediumURLs lists how to reach a medium.
@@ -419,7 +431,7 @@ func (b *Backend) resizeVolumeHere(ctx context.Context, rec catalog.Medium, r *a
 	if err := b.volumes.Admit(o, staging); err != nil {
 		return nil, err
 	}
-	defer b.volumes.Timed("resize")()
+	defer b.volumes.Timed(rec.Kind, "resize")()
 	resize := func() error { return o.Volume.Resize(ctx, size) }
 	if size < o.Volume.Size() {
 		err = b.volumes.WhileDetached(ctx, o, resize)

@@ -38,7 +38,7 @@ func (b *Backend) cloneVersionHere(ctx context.Context, rec catalog.Medium, r *a
 	}
 	var made catalog.Medium
 	err = b.use(ctx, rec, func(o *mediaset.Handle) (err error) {
-		defer b.volumes.Timed("clone")()
+		defer b.volumes.Timed(rec.Kind, "clone")()
 		made, err = b.clone(ctx, o, rec, spec, r)
 		return err
 	})

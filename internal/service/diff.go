@@ -34,7 +34,7 @@ func (b *Backend) Diff(ctx context.Context, r *atollv1.DiffRequest, send func(*a
 		}
 	}
 	find := b.volumes.Find
-	if r.Keys {
+	if r.Keys || r.AnyKind {
 		find = b.volumes.FindAny
 	}
 	rec, err := find(ctx, name)
@@ -46,7 +46,7 @@ func (b *Backend) Diff(ctx context.Context, r *atollv1.DiffRequest, send func(*a
 	} else if c != nil {
 		return relayDiff(ctx, c.Client, r, send)
 	}
-	defer b.volumes.Timed("diff")()
+	defer b.volumes.Timed(rec.Kind, "diff")()
 	if r.Keys {
 		return b.diffKeys(ctx, name, r, send)
 	}

@@ -6,27 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 )
-
-// Noted implements api.Backend: a call that changed something, or that was refused.
-func (b *Backend) Noted(ctx context.Context, c api.Call) {
-	e := catalog.Event{Kind: "call", Text: c.What, Object: c.Object}
-	if c.Err != nil {
-		e.Kind, e.Level, e.Text = "security", "warn", c.What+" refused: "+c.Err.Error()
-	}
-	if c.Peer != "" {
-		e.Actor = c.Peer
-	}
-	b.note(ctx, e)
-}
 
 // levels are those of events, in order.
 var levels = []string{"info", "warn", "error"}
@@ -47,8 +35,15 @@ func newEventFilter(r *atollv1.ListEventsRequest) (eventFilter, error) {
 }
 
 func (f *eventFilter) wants(e catalog.Event) bool {
-	return (len(f.kinds) == 0 || slices.Contains(f.kinds, e.Kind)) && (f.object == "" || f.object == e.Object) &&
+	return (len(f.kinds) == 0 || slices.Contains(f.kinds, e.Kind)) && (f.object == "" || isAbout(e, f.object)) &&
 		slices.Index(levels, cmp.Or(e.Level, levels[0])) >= f.level
+}
+
+// isAbout reports whether an event is about an object, which may be NAME@VERSION. Older servers
+// record that form as the object of a version's event.
+func isAbout(e catalog.Event, object string) bool {
+	name, _, _ := strings.Cut(e.Object, "@")
+	return object == e.Object || object == name || object == e.Related || e.Version != "" && object == e.Object+"@"+e.Version
 }
 
 // ListEvents implements api.Backend.
@@ -112,6 +107,6 @@ func (b *Backend) ListEvents(ctx context.Context, r *atollv1.ListEventsRequest, 
 func eventMessage(e catalog.Event) *atollv1.Event {
 	return &atollv1.Event{
 		Id: e.ID, Time: timestamppb.New(e.Time), Kind: e.Kind, Level: cmp.Or(e.Level, levels[0]), Text: e.Text, Object: e.Object,
-		Actor: e.Actor, Server: e.Server,
+		Actor: e.Actor, Server: e.Server, MediumKind: string(e.MediumKind), Version: e.Version, Related: e.Related,
 	}
 }

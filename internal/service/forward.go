@@ -28,7 +28,7 @@ func atPrimary[Q, R any](ctx context.Context, b *Backend, q *Q, local func(conte
 	if err != nil {
 		return nil, err
 	}
-	api.NoteKind(ctx, mediaset.KindName(rec.Kind))
+	api.NoteKind(ctx, rec.Name, string(rec.Kind))
 	out, done, err := route.Forward[R](ctx, b.router, rec, row.procedure, q)
 	if done && member.Unreached(err) && row.anywhere != nil && row.anywhere(q) {
 		b.log.Debug("owner of a volume not asked", "medium", rec.ID, "err", err)
@@ -37,7 +37,10 @@ func atPrimary[Q, R any](ctx context.Context, b *Backend, q *Q, local func(conte
 	if done {
 		return out, err
 	}
-	return local(ctx, rec, q)
+	if out, err = local(ctx, rec, q); rec.Kind != catalog.KindVolume {
+		err = mediaset.Named(err, rec) // the layers below call every medium a volume
+	}
+	return out, err
 }
 
 // Volume implements api.Backend.

@@ -77,7 +77,7 @@ func (b *Backend) commitImportHere(ctx context.Context, rec catalog.Medium, r *a
 }
 
 func (b *Backend) commitImport(ctx context.Context, o *mediaset.Handle, rec catalog.Medium, s *mediaset.Staging, r *atollv1.CommitImportRequest) (*atollv1.Version, error) {
-	defer b.volumes.Timed("import")()
+	defer b.volumes.Timed(rec.Kind, "import")()
 	v, err := b.volumes.CommitPoint(ctx, o, s, r)
 	if err != nil {
 		return nil, err

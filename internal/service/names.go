@@ -44,7 +44,7 @@ func entryMessage(g glance, e catalog.Entry, parent uint64) *atollv1.Entry {
 		return out
 	}
 	m := *e.Medium
-	out.Id, out.Kind, out.Owner, out.SizeBytes, out.Number = m.ID.String(), string(m.Kind), m.Owner, m.Size, number(m)
+	out.Id, out.Kind, out.Owner, out.SizeBytes, out.Number = m.ID.String(), string(m.Kind), m.Owner, visibleSize(m), number(m)
 	out.Created, out.Properties = timestamppb.New(m.Created), settings.Properties(m)
 	out.InUse = g.connections[m.Name] > 0
 	return out
@@ -102,6 +102,9 @@ func (b *Backend) ListDirectory(ctx context.Context, r *atollv1.ListDirectoryReq
 	out, g := &atollv1.ListDirectoryResponse{Next: next}, b.glance()
 	for _, e := range list {
 		out.Entries = append(out.Entries, entryMessage(g, e, dir.Dir.Number))
+	}
+	if r.Usage {
+		return out, b.addEntryUsage(ctx, g, r, list, out.Entries)
 	}
 	return out, nil
 }
@@ -170,6 +173,7 @@ func (b *Backend) renameHere(ctx context.Context, rec catalog.Medium, r *atollv1
 		return nil, mediaset.Named(mediaset.Taken("rename "+r.From+" to", r.To, err), rec)
 	}
 	if old != nil {
+		b.noteReplaced(ctx, *old)
 		b.log.Info("medium replaced, old one in the trash", "medium", old.ID, "name", old.Name, "expires", old.Trash.Expires)
 	}
 	return b.describeEntry(ctx, catalog.Entry{Path: moved.Name, Medium: &moved})
@@ -189,6 +193,9 @@ func (b *Backend) freeTarget(ctx context.Context, name string) error {
 		return err
 	} else if c != nil {
 		_, err := c.Trash.MoveToTrash(api.Forwarding(ctx), connect.NewRequest(&atollv1.MoveToTrashRequest{Name: name}))
+		if err == nil {
+			b.noteReplaced(ctx, rec)
+		}
 		return err
 	}
 	return b.unused(ctx, rec)

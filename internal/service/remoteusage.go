@@ -6,8 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
@@ -16,9 +14,9 @@ import (
 // remoteUsageWait bounds how long a listing waits for the primaries of its media.
 const remoteUsageWait = 2 * time.Second
 
-// addRemoteUsage fills in, for a page of media, what only their primaries know. It asks each
+// addRemoteUsage fills in, for a page of media, what only their primaries know. list asks one
 // of them for the same page. The figures of a server that does not answer stay absent.
-func (b *Backend) addRemoteUsage(ctx context.Context, page *atollv1.ListVolumesRequest, media []*atollv1.Volume) {
+func (b *Backend) addRemoteUsage(ctx context.Context, media []*atollv1.Volume, list func(context.Context, *api.Client) ([]*atollv1.Volume, error)) {
 	remote := map[string]*atollv1.Volume{}
 	primaries := map[string]bool{}
 	for _, v := range media {
@@ -36,13 +34,13 @@ func (b *Backend) addRemoteUsage(ctx context.Context, page *atollv1.ListVolumesR
 		if !primaries[p.ID.String()] {
 			return nil
 		}
-		r, err := c.Volumes.ListVolumes(api.Forwarding(ctx), connect.NewRequest(page))
+		page, err := list(api.Forwarding(ctx), c)
 		if err != nil {
 			return err
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		for _, from := range slices.DeleteFunc(r.Msg.Volumes, func(v *atollv1.Volume) bool { return !v.Open || remote[v.Id] == nil }) {
+		for _, from := range slices.DeleteFunc(page, func(v *atollv1.Volume) bool { return !v.Open || remote[v.Id].GetServedBy() != p.ID.String() }) {
 			copyUsage(remote[from.Id], from)
 		}
 		return nil

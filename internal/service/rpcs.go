@@ -71,6 +71,7 @@ func allRPCs() []rpc {
 		{procedure: rpcs.VolumeServiceCreateVolumeProcedure, who: users, rule: rule(rights.createVolume)},
 		{procedure: rpcs.VolumeServiceListVolumesProcedure, who: users},
 		{procedure: rpcs.VolumeServiceGetVolumeProcedure, who: owner, medium: "name", primary: find((*Backend).findWorkingState), anywhere: unlessOpening},
+		{procedure: rpcs.VolumeServiceCountMediaProcedure, who: users}, // it skips other users' media
 		{procedure: rpcs.VolumeServiceResizeVolumeProcedure, who: owner, medium: "name", primary: find((*Backend).findToResize)},
 		{procedure: rpcs.VolumeServiceDeleteVolumeProcedure, who: owner, medium: "name", primary: (*Backend).findMedium},
 		{procedure: rpcs.VolumeServiceCheckVolumeProcedure, who: users, medium: "name", rule: rule(rights.checkVolume), primary: find((*Backend).findToCheck)},

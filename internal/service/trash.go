@@ -29,7 +29,7 @@ func (b *Backend) trashNote(source string, expires time.Time) catalog.Trash {
 
 func trashMessage(m catalog.Medium) *atollv1.TrashEntry {
 	return &atollv1.TrashEntry{
-		Id: m.ID.String(), Path: m.Name, Owner: m.Owner, SizeBytes: m.Size, Removed: timestamppb.New(m.Trash.Removed),
+		Id: m.ID.String(), Path: m.Name, Owner: m.Owner, SizeBytes: visibleSize(m), Removed: timestamppb.New(m.Trash.Removed),
 		Expires: timestamppb.New(m.Trash.Expires), Created: timestamppb.New(m.Created), Number: number(m), Kind: string(m.Kind),
 		Source: m.Trash.Source, Bytes: m.Trash.Bytes,
 	}
@@ -183,7 +183,7 @@ func (b *Backend) trashed(ctx context.Context, id, path, owner string) (catalog.
 	}
 	all = slices.DeleteFunc(all, func(m catalog.Medium) bool { return m.Name != path || owner != "" && m.Owner != owner })
 	if len(all) == 0 {
-		return catalog.Medium{}, api.WithHint(fmt.Errorf("the trash has nothing named %q: %w", path, atoll.ErrNotExist), `"atoll volume trash ls" lists the trash`)
+		return catalog.Medium{}, api.WithHint(fmt.Errorf("the trash has nothing named %q: %w", path, atoll.ErrNotExist), `"atoll trash ls" lists the trash`)
 	}
 	return slices.MaxFunc(all, func(a, b catalog.Medium) int { return a.Trash.Removed.Compare(b.Trash.Removed) }), nil
 }
@@ -262,6 +262,7 @@ func (b *Backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) 
 		if err != nil {
 			return nil, err
 		}
+		b.note(ctx, callEvent(m.Name, m.Kind, "delete %s from the trash permanently", mediaset.KindName(m.Kind)))
 		out.Removed++
 		out.Bytes += gone.Trash.Bytes
 		b.log.Info("medium purged from the trash", "medium", m.ID, "name", gone.Name)

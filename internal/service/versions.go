@@ -143,7 +143,7 @@ func (b *Backend) CreateVersion(ctx context.Context, r *atollv1.CreateVersionReq
 // take part, group is what all have in common, and hold keeps the volumes at rest until
 // all are.
 func (b *Backend) createVersions(ctx context.Context, recs []catalog.Medium, r *atollv1.CreateVersionRequest, group string, hold func(context.Context) error) (*atollv1.CreateVersionResponse, error) {
-	defer b.volumes.Timed("backup")()
+	defer b.volumes.Timed(recs[0].Kind, "backup")()
 	props := map[string]string{}
 	for k, v := range r.Properties {
 		props[k] = v
@@ -193,7 +193,7 @@ func (b *Backend) createVersions(ctx context.Context, recs []catalog.Medium, r *
 func (b *Backend) findWithVersions(ctx context.Context, name string, r *atollv1.ListVersionsRequest) (catalog.Medium, error) {
 	if name, version, found := strings.Cut(r.Name, "@"); found {
 		return catalog.Medium{}, api.WithHint(fmt.Errorf("versions of %q: want a volume, not its version %q: %w", r.Name, version, atoll.ErrInvalid),
-			fmt.Sprintf("%q shows all of them", "atoll volume versions "+name))
+			fmt.Sprintf("%q shows all of them", "atoll versions "+name))
 	}
 	return b.volumes.FindAny(ctx, name)
 }
@@ -317,7 +317,7 @@ func (b *Backend) findToDeleteVersion(ctx context.Context, _ string, r *atollv1.
 	case err != nil:
 	case spec.IsZero() && strings.Contains(r.Name, "@"):
 		err = api.WithHint(fmt.Errorf("delete %q: that is the volume's current state, not a version: %w", r.Name, atoll.ErrInvalid),
-			fmt.Sprintf("%q shows its versions", "atoll volume versions "+name))
+			fmt.Sprintf("%q shows its versions", "atoll versions "+name))
 	case spec.IsZero() != r.All:
 		err = fmt.Errorf("delete %q: want NAME@VERSION for one version, or NAME for all: %w", r.Name, atoll.ErrInvalid)
 	}
@@ -341,7 +341,7 @@ func (b *Backend) deleteVersionHere(ctx context.Context, rec catalog.Medium, r *
 			if err != nil {
 				return err
 			}
-			list = []medium.Version{v}
+			list, out.Version = []medium.Version{v}, versionMessage(rec, o.State(), v, nil)
 		}
 		return b.deleteVersions(ctx, o, list, r.DryRun, out)
 	})
@@ -415,14 +415,19 @@ func (b *Backend) restoreVersionHere(ctx context.Context, rec catalog.Medium, r 
 	}
 	out := &atollv1.RestoreVersionResponse{}
 	err = b.use(ctx, rec, func(o *mediaset.Handle) error {
-		defer b.volumes.Timed("restore")()
+		defer b.volumes.Timed(rec.Kind, "restore")()
 		v, err := mediaset.Resolve(o, spec)
 		if err != nil {
 			return err
 		}
+		if spec.Last && v.BeforeRestore() {
+			return api.WithHint(fmt.Errorf("%s has only versions that restores saved; name one by its number: %w", mediaset.Called(rec), atoll.ErrInvalid),
+				fmt.Sprintf("%q lists them", "atoll versions "+rec.Name))
+		}
 		return b.volumes.WhileDetached(ctx, o, func() error {
 			if r.Backup {
-				saved, err := o.Backup(ctx, volume.BackupOptions{Memo: "before the restore of " + mediaset.VersionLabel(v), Props: versionProps(rec, nil)})
+				props := versionProps(rec, map[string]string{medium.PropBeforeRestore: "true"})
+				saved, err := o.Backup(ctx, volume.BackupOptions{Memo: "before the restore of " + mediaset.VersionLabel(v), Props: props})
 				if err != nil {
 					return err
 				}

@@ -3142,9 +3142,12 @@ type Event struct {
 	Kind          string                 `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`   // node, server, move, medium, health, controller, security, call
 	Level         string                 `protobuf:"bytes,4,opt,name=level,proto3" json:"level,omitempty"` // info, warn, error
 	Text          string                 `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
-	Object        string                 `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"` // what it is about, such as "node 3" or a volume's name
-	Actor         string                 `protobuf:"bytes,7,opt,name=actor,proto3" json:"actor,omitempty"`   // who did it, if somebody did
-	Server        string                 `protobuf:"bytes,8,opt,name=server,proto3" json:"server,omitempty"` // that noted it
+	Object        string                 `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`                            // what it is about, such as "node 3" or a volume's name
+	Actor         string                 `protobuf:"bytes,7,opt,name=actor,proto3" json:"actor,omitempty"`                              // who did it, if somebody did
+	Server        string                 `protobuf:"bytes,8,opt,name=server,proto3" json:"server,omitempty"`                            // that noted it
+	MediumKind    string                 `protobuf:"bytes,40,opt,name=medium_kind,json=mediumKind,proto3" json:"medium_kind,omitempty"` // volume, fs or db, if the object is a medium
+	Version       string                 `protobuf:"bytes,41,opt,name=version,proto3" json:"version,omitempty"`                         // of that medium, if it is about one
+	Related       string                 `protobuf:"bytes,42,opt,name=related,proto3" json:"related,omitempty"`                         // a second medium: the source of a clone, the new name of a renamed one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3231,6 +3234,27 @@ func (x *Event) GetActor() string {
 func (x *Event) GetServer() string {
 	if x != nil {
 		return x.Server
+	}
+	return ""
+}
+
+func (x *Event) GetMediumKind() string {
+	if x != nil {
+		return x.MediumKind
+	}
+	return ""
+}
+
+func (x *Event) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *Event) GetRelated() string {
+	if x != nil {
+		return x.Related
 	}
 	return ""
 }
@@ -3705,8 +3729,9 @@ type Volume struct {
 	Owner     string                 `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
 	ServedBy  string                 `protobuf:"bytes,8,opt,name=served_by,json=servedBy,proto3" json:"served_by,omitempty"` // process id, empty when not open
 	Urls      []string               `protobuf:"bytes,9,rep,name=urls,proto3" json:"urls,omitempty"`                         // how to reach it over NBD
-	// Below: only when a server has it open, and answers. Optional fields are
-	// absent otherwise.
+	// Below: from the primary if it is open. An idle medium has mapped_bytes, versions,
+	// last and release as it was closed, unless its primary crashed or was of an older
+	// release: see CountMedia. Optional fields that are not known are absent.
 	Open             bool                   `protobuf:"varint,10,opt,name=open,proto3" json:"open,omitempty"`
 	MappedBytes      *int64                 `protobuf:"varint,11,opt,name=mapped_bytes,json=mappedBytes,proto3,oneof" json:"mapped_bytes,omitempty"` // blocks that hold data
 	LogBytes         *int64                 `protobuf:"varint,12,opt,name=log_bytes,json=logBytes,proto3,oneof" json:"log_bytes,omitempty"`          // in its segments, one replica
@@ -3717,7 +3742,7 @@ type Volume struct {
 	ShortSegments    *int32                 `protobuf:"varint,17,opt,name=short_segments,json=shortSegments,proto3,oneof" json:"short_segments,omitempty"` // with a replica missing or not yet verified
 	Description      string                 `protobuf:"bytes,18,opt,name=description,proto3" json:"description,omitempty"`
 	Versions         *int32                 `protobuf:"varint,19,opt,name=versions,proto3,oneof" json:"versions,omitempty"`
-	Last             *uint64                `protobuf:"varint,20,opt,name=last,proto3,oneof" json:"last,omitempty"`                                                                                // number of the newest version, 0 = none
+	Last             *uint64                `protobuf:"varint,20,opt,name=last,proto3,oneof" json:"last,omitempty"`                                                                                // number of the version NAME@last, 0 = none
 	Release          *uint64                `protobuf:"varint,21,opt,name=release,proto3,oneof" json:"release,omitempty"`                                                                          // number of the released version, 0 = none
 	Parent           string                 `protobuf:"bytes,22,opt,name=parent,proto3" json:"parent,omitempty"`                                                                                   // NAME@VERSION that this is a clone of, or the id of a parent that has no name any more
 	Properties       map[string]string      `protobuf:"bytes,23,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // free; rbd's striping parameters and image-meta are kept here
@@ -4652,6 +4677,94 @@ func (x *ListVolumesRequest) GetKind() string {
 	return ""
 }
 
+type CountMediaRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CountMediaRequest) Reset() {
+	*x = CountMediaRequest{}
+	mi := &file_atoll_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CountMediaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CountMediaRequest) ProtoMessage() {}
+
+func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CountMediaRequest.ProtoReflect.Descriptor instead.
+func (*CountMediaRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *CountMediaRequest) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+type CountMediaResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Volumes       []*Volume              `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CountMediaResponse) Reset() {
+	*x = CountMediaResponse{}
+	mi := &file_atoll_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CountMediaResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CountMediaResponse) ProtoMessage() {}
+
+func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CountMediaResponse.ProtoReflect.Descriptor instead.
+func (*CountMediaResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *CountMediaResponse) GetVolumes() []*Volume {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
 type ListVolumesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volumes       []*Volume              `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
@@ -4662,7 +4775,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4674,7 +4787,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4687,7 +4800,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{67}
+	return file_atoll_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -4714,7 +4827,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4726,7 +4839,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4739,7 +4852,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{68}
+	return file_atoll_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -4767,7 +4880,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4779,7 +4892,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4792,7 +4905,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{69}
+	return file_atoll_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -4827,7 +4940,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4839,7 +4952,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4852,7 +4965,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{70}
+	return file_atoll_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -4887,7 +5000,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4899,7 +5012,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4912,7 +5025,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{71}
+	return file_atoll_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -4947,7 +5060,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4959,7 +5072,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4972,7 +5085,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{72}
+	return file_atoll_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -5011,7 +5124,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5023,7 +5136,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5036,7 +5149,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{73}
+	return file_atoll_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -5114,7 +5227,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5126,7 +5239,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5139,7 +5252,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{74}
+	return file_atoll_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -5281,7 +5394,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5293,7 +5406,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5306,7 +5419,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{75}
+	return file_atoll_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -5353,7 +5466,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5365,7 +5478,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5378,7 +5491,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{76}
+	return file_atoll_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -5398,7 +5511,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5410,7 +5523,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5423,7 +5536,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{77}
+	return file_atoll_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -5448,7 +5561,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5460,7 +5573,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5473,7 +5586,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{78}
+	return file_atoll_proto_rawDescGZIP(), []int{80}
 }
 
 type SettleGroupRequest struct {
@@ -5486,7 +5599,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5498,7 +5611,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5511,7 +5624,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{79}
+	return file_atoll_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -5539,7 +5652,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5551,7 +5664,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5564,7 +5677,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{80}
+	return file_atoll_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -5600,7 +5713,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5612,7 +5725,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5625,7 +5738,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{81}
+	return file_atoll_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -5668,7 +5781,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5680,7 +5793,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5693,7 +5806,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{82}
+	return file_atoll_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -5735,7 +5848,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5747,7 +5860,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5760,7 +5873,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{83}
+	return file_atoll_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -5788,13 +5901,14 @@ type DeleteVersionResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Bytes         int64                  `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Versions      int32                  `protobuf:"varint,2,opt,name=versions,proto3" json:"versions,omitempty"`
+	Version       *Version               `protobuf:"bytes,40,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5806,7 +5920,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5819,7 +5933,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{84}
+	return file_atoll_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -5836,6 +5950,13 @@ func (x *DeleteVersionResponse) GetVersions() int32 {
 	return 0
 }
 
+func (x *DeleteVersionResponse) GetVersion() *Version {
+	if x != nil {
+		return x.Version
+	}
+	return nil
+}
+
 type ReleaseVersionRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -5845,7 +5966,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5857,7 +5978,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5870,7 +5991,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{85}
+	return file_atoll_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -5890,7 +6011,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5902,7 +6023,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5915,7 +6036,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{86}
+	return file_atoll_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -5942,7 +6063,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5954,7 +6075,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5967,7 +6088,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{87}
+	return file_atoll_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -5998,7 +6119,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6010,7 +6131,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6023,7 +6144,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{88}
+	return file_atoll_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -6077,7 +6198,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6089,7 +6210,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6102,7 +6223,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{89}
+	return file_atoll_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -6122,7 +6243,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6134,7 +6255,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6147,7 +6268,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{90}
+	return file_atoll_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -6173,7 +6294,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6185,7 +6306,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6198,7 +6319,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{91}
+	return file_atoll_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -6221,7 +6342,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6233,7 +6354,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6246,7 +6367,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{92}
+	return file_atoll_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Child) GetName() string {
@@ -6289,15 +6410,16 @@ type DiffRequest struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // NAME or NAME@VERSION: the end point
 	From          string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"` // version; empty = the beginning
 	Offset        int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
-	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"` // 0 = to the end
-	Keys          bool                   `protobuf:"varint,5,opt,name=keys,proto3" json:"keys,omitempty"`     // it is a database; from is needed
+	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`                   // 0 = to the end
+	Keys          bool                   `protobuf:"varint,5,opt,name=keys,proto3" json:"keys,omitempty"`                       // it is a database; from is needed
+	AnyKind       bool                   `protobuf:"varint,40,opt,name=any_kind,json=anyKind,proto3" json:"any_kind,omitempty"` // also compare the blocks that hold a file system or database
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6309,7 +6431,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6322,7 +6444,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{93}
+	return file_atoll_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -6360,6 +6482,13 @@ func (x *DiffRequest) GetKeys() bool {
 	return false
 }
 
+func (x *DiffRequest) GetAnyKind() bool {
+	if x != nil {
+		return x.AnyKind
+	}
+	return false
+}
+
 type DiffResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Extents       []*Extent              `protobuf:"bytes,1,rep,name=extents,proto3" json:"extents,omitempty"`
@@ -6371,7 +6500,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6383,7 +6512,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6396,7 +6525,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{94}
+	return file_atoll_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -6431,7 +6560,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6443,7 +6572,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6456,7 +6585,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{95}
+	return file_atoll_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -6491,7 +6620,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6503,7 +6632,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6516,7 +6645,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{96}
+	return file_atoll_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -6550,7 +6679,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6562,7 +6691,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6575,7 +6704,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{97}
+	return file_atoll_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -6601,7 +6730,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6613,7 +6742,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6626,7 +6755,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{98}
+	return file_atoll_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -6649,7 +6778,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6661,7 +6790,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6674,7 +6803,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{99}
+	return file_atoll_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -6723,7 +6852,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6735,7 +6864,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6748,7 +6877,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{100}
+	return file_atoll_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -6786,7 +6915,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6798,7 +6927,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6811,7 +6940,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{101}
+	return file_atoll_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -6866,7 +6995,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6878,7 +7007,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6891,7 +7020,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{102}
+	return file_atoll_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -6916,7 +7045,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6928,7 +7057,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6941,7 +7070,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{103}
+	return file_atoll_proto_rawDescGZIP(), []int{105}
 }
 
 type KeepImportRequest struct {
@@ -6954,7 +7083,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6966,7 +7095,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6979,7 +7108,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -7004,7 +7133,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7016,7 +7145,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7029,28 +7158,32 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 type Entry struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // without a leading slash; "" is the root
-	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`     // of a medium 16 hexadecimal digits, of a directory dir:NUMBER
-	ParentId      string                 `protobuf:"bytes,3,opt,name=parent_id,json=parentId,proto3" json:"parent_id,omitempty"`
-	Kind          string                 `protobuf:"bytes,4,opt,name=kind,proto3" json:"kind,omitempty"` // dir, volume, fs, db
-	Owner         string                 `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
-	SizeBytes     int64                  `protobuf:"varint,6,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
-	Created       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created,proto3" json:"created,omitempty"`
-	InUse         bool                   `protobuf:"varint,8,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // open by a client
-	Properties    map[string]string      `protobuf:"bytes,9,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Number        uint64                 `protobuf:"varint,10,opt,name=number,proto3" json:"number,omitempty"` // small decimal id, as Curve's clients want one
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Path       string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // without a leading slash; "" is the root
+	Id         string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`     // of a medium 16 hexadecimal digits, of a directory dir:NUMBER
+	ParentId   string                 `protobuf:"bytes,3,opt,name=parent_id,json=parentId,proto3" json:"parent_id,omitempty"`
+	Kind       string                 `protobuf:"bytes,4,opt,name=kind,proto3" json:"kind,omitempty"` // dir, volume, fs, db
+	Owner      string                 `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
+	SizeBytes  int64                  `protobuf:"varint,6,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // of a volume; 0 for the other kinds
+	Created    *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created,proto3" json:"created,omitempty"`
+	InUse      bool                   `protobuf:"varint,8,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // open by a client
+	Properties map[string]string      `protobuf:"bytes,9,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Number     uint64                 `protobuf:"varint,10,opt,name=number,proto3" json:"number,omitempty"` // small decimal id, as Curve's clients want one
+	// Of a medium in a listing with usage, as in Volume.
+	MappedBytes   *int64 `protobuf:"varint,40,opt,name=mapped_bytes,json=mappedBytes,proto3,oneof" json:"mapped_bytes,omitempty"`
+	Versions      *int32 `protobuf:"varint,41,opt,name=versions,proto3,oneof" json:"versions,omitempty"`
+	Server        string `protobuf:"bytes,42,opt,name=server,proto3" json:"server,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7062,7 +7195,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7075,7 +7208,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *Entry) GetPath() string {
@@ -7148,6 +7281,27 @@ func (x *Entry) GetNumber() uint64 {
 	return 0
 }
 
+func (x *Entry) GetMappedBytes() int64 {
+	if x != nil && x.MappedBytes != nil {
+		return *x.MappedBytes
+	}
+	return 0
+}
+
+func (x *Entry) GetVersions() int32 {
+	if x != nil && x.Versions != nil {
+		return *x.Versions
+	}
+	return 0
+}
+
+func (x *Entry) GetServer() string {
+	if x != nil {
+		return x.Server
+	}
+	return ""
+}
+
 type MakeDirectoryRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -7159,7 +7313,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7171,7 +7325,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7184,7 +7338,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -7217,7 +7371,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7229,7 +7383,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7242,7 +7396,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -7260,7 +7414,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7272,7 +7426,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7285,7 +7439,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{111}
 }
 
 type ListDirectoryRequest struct {
@@ -7293,13 +7447,14 @@ type ListDirectoryRequest struct {
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	After         string                 `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
 	Limit         int32                  `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	Usage         bool                   `protobuf:"varint,40,opt,name=usage,proto3" json:"usage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7311,7 +7466,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7324,7 +7479,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -7348,6 +7503,13 @@ func (x *ListDirectoryRequest) GetLimit() int32 {
 	return 0
 }
 
+func (x *ListDirectoryRequest) GetUsage() bool {
+	if x != nil {
+		return x.Usage
+	}
+	return false
+}
+
 type ListDirectoryResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Entries       []*Entry               `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
@@ -7358,7 +7520,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7370,7 +7532,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7383,7 +7545,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -7410,7 +7572,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7422,7 +7584,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7435,7 +7597,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -7464,7 +7626,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7476,7 +7638,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7489,7 +7651,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -7530,7 +7692,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7542,7 +7704,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7555,7 +7717,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -7582,7 +7744,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7594,7 +7756,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7607,7 +7769,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -7639,7 +7801,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7651,7 +7813,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7664,7 +7826,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -7720,7 +7882,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7732,7 +7894,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7745,7 +7907,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -7780,7 +7942,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7792,7 +7954,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7805,7 +7967,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -7839,7 +8001,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7851,7 +8013,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7864,7 +8026,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -7891,7 +8053,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7903,7 +8065,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7916,7 +8078,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -7952,7 +8114,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7964,7 +8126,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7977,7 +8139,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -8068,7 +8230,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8080,7 +8242,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8093,7 +8255,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -8127,7 +8289,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8139,7 +8301,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8152,7 +8314,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -8179,7 +8341,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8191,7 +8353,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8204,7 +8366,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -8233,7 +8395,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8245,7 +8407,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8258,7 +8420,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -8300,7 +8462,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8312,7 +8474,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8325,7 +8487,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -8359,7 +8521,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8371,7 +8533,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8384,7 +8546,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -8416,7 +8578,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8428,7 +8590,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8441,7 +8603,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *User) GetName() string {
@@ -8505,7 +8667,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8517,7 +8679,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8530,7 +8692,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -8569,7 +8731,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8581,7 +8743,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8594,7 +8756,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 type ListUsersResponse struct {
@@ -8606,7 +8768,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8618,7 +8780,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8631,7 +8793,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -8653,7 +8815,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8665,7 +8827,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8678,7 +8840,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -8719,7 +8881,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8731,7 +8893,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8744,7 +8906,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -8771,7 +8933,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8783,7 +8945,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8796,7 +8958,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -8825,7 +8987,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8837,7 +8999,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8850,7 +9012,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -8890,7 +9052,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8902,7 +9064,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8915,7 +9077,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -8933,7 +9095,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8945,7 +9107,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8958,7 +9120,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 type Task struct {
@@ -8980,7 +9142,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8992,7 +9154,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9005,7 +9167,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *Task) GetId() string {
@@ -9094,7 +9256,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9106,7 +9268,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9119,7 +9281,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -9138,7 +9300,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9150,7 +9312,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9163,7 +9325,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -9182,7 +9344,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9194,7 +9356,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9207,7 +9369,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -9226,7 +9388,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9238,7 +9400,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9251,7 +9413,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -9277,7 +9439,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9289,7 +9451,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9302,7 +9464,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *MountRequest) GetName() string {
@@ -9360,7 +9522,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9372,7 +9534,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9385,7 +9547,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *MountInfo) GetName() string {
@@ -9433,7 +9595,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9445,7 +9607,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9458,7 +9620,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -9483,7 +9645,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9495,7 +9657,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9508,7 +9670,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 type ListMountsRequest struct {
@@ -9519,7 +9681,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9531,7 +9693,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9544,7 +9706,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{147}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 type ListMountsResponse struct {
@@ -9556,7 +9718,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9568,7 +9730,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9581,7 +9743,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -9602,7 +9764,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9614,7 +9776,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9627,7 +9789,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -9660,7 +9822,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9672,7 +9834,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9685,7 +9847,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -9703,7 +9865,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9715,7 +9877,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9728,7 +9890,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{153}
 }
 
 type AddNodeResponse struct {
@@ -9741,7 +9903,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9753,7 +9915,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9766,7 +9928,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -10018,7 +10180,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x13RevokeTokenResponse\"\x16\n" +
 	"\x14BackupClusterRequest\"+\n" +
 	"\x15BackupClusterResponse\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\xcb\x01\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\xa0\x02\n" +
 	"\x05Event\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
@@ -10027,7 +10189,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04text\x18\x05 \x01(\tR\x04text\x12\x16\n" +
 	"\x06object\x18\x06 \x01(\tR\x06object\x12\x14\n" +
 	"\x05actor\x18\a \x01(\tR\x05actor\x12\x16\n" +
-	"\x06server\x18\b \x01(\tR\x06server\"\xbe\x01\n" +
+	"\x06server\x18\b \x01(\tR\x06server\x12\x1f\n" +
+	"\vmedium_kind\x18( \x01(\tR\n" +
+	"mediumKind\x12\x18\n" +
+	"\aversion\x18) \x01(\tR\aversion\x12\x18\n" +
+	"\arelated\x18* \x01(\tR\arelated\"\xbe\x01\n" +
 	"\x11ListEventsRequest\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
 	"\x06follow\x18\x02 \x01(\bR\x06follow\x12\x14\n" +
@@ -10194,7 +10360,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\x12ListVolumesRequest\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\tR\x05after\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x05R\x05limit\x12\x12\n" +
-	"\x04kind\x18\x03 \x01(\tR\x04kind\"U\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\")\n" +
+	"\x11CountMediaRequest\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"@\n" +
+	"\x12CountMediaResponse\x12*\n" +
+	"\avolumes\x18\x01 \x03(\v2\x10.atoll.v1.VolumeR\avolumes\"U\n" +
 	"\x13ListVolumesResponse\x12*\n" +
 	"\avolumes\x18\x01 \x03(\v2\x10.atoll.v1.VolumeR\avolumes\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\tR\x04next\":\n" +
@@ -10296,10 +10466,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\x14DeleteVersionRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03all\x18\x02 \x01(\bR\x03all\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"I\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"v\n" +
 	"\x15DeleteVersionResponse\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x1a\n" +
-	"\bversions\x18\x02 \x01(\x05R\bversions\"+\n" +
+	"\bversions\x18\x02 \x01(\x05R\bversions\x12+\n" +
+	"\aversion\x18( \x01(\v2\x11.atoll.v1.VersionR\aversion\"+\n" +
 	"\x15ReleaseVersionRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"C\n" +
 	"\x15RestoreVersionRequest\x12\x12\n" +
@@ -10333,13 +10504,14 @@ const file_atoll_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06parent\x18\x04 \x01(\tR\x06parent\x12\x18\n" +
-	"\atrashed\x18\x05 \x01(\bR\atrashed\"y\n" +
+	"\atrashed\x18\x05 \x01(\bR\atrashed\"\x94\x01\n" +
 	"\vDiffRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x04 \x01(\x03R\x06length\x12\x12\n" +
-	"\x04keys\x18\x05 \x01(\bR\x04keys\"\x82\x01\n" +
+	"\x04keys\x18\x05 \x01(\bR\x04keys\x12\x19\n" +
+	"\bany_kind\x18( \x01(\bR\aanyKind\"\x82\x01\n" +
 	"\fDiffResponse\x12*\n" +
 	"\aextents\x18\x01 \x03(\v2\x10.atoll.v1.ExtentR\aextents\x12\x1d\n" +
 	"\n" +
@@ -10388,7 +10560,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x11KeepImportRequest\x12\x1b\n" +
 	"\timport_id\x18\x01 \x01(\tR\bimportId\x12\x16\n" +
 	"\x06medium\x18\x02 \x01(\tR\x06medium\"\x14\n" +
-	"\x12KeepImportResponse\"\xf6\x02\n" +
+	"\x12KeepImportResponse\"\xf5\x03\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1b\n" +
@@ -10403,21 +10575,27 @@ const file_atoll_proto_rawDesc = "" +
 	"properties\x18\t \x03(\v2\x1f.atoll.v1.Entry.PropertiesEntryR\n" +
 	"properties\x12\x16\n" +
 	"\x06number\x18\n" +
-	" \x01(\x04R\x06number\x1a=\n" +
+	" \x01(\x04R\x06number\x12&\n" +
+	"\fmapped_bytes\x18( \x01(\x03H\x00R\vmappedBytes\x88\x01\x01\x12\x1f\n" +
+	"\bversions\x18) \x01(\x05H\x01R\bversions\x88\x01\x01\x12\x16\n" +
+	"\x06server\x18* \x01(\tR\x06server\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Z\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
+	"\r_mapped_bytesB\v\n" +
+	"\t_versions\"Z\n" +
 	"\x14MakeDirectoryRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x18\n" +
 	"\aparents\x18\x03 \x01(\bR\aparents\",\n" +
 	"\x16RemoveDirectoryRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\"\x19\n" +
-	"\x17RemoveDirectoryResponse\"V\n" +
+	"\x17RemoveDirectoryResponse\"l\n" +
 	"\x14ListDirectoryRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\x05R\x05limit\"V\n" +
+	"\x05limit\x18\x03 \x01(\x05R\x05limit\x12\x14\n" +
+	"\x05usage\x18( \x01(\bR\x05usage\"V\n" +
 	"\x15ListDirectoryResponse\x12)\n" +
 	"\aentries\x18\x01 \x03(\v2\x0f.atoll.v1.EntryR\aentries\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\tR\x04next\"5\n" +
@@ -10622,11 +10800,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\rBackupCluster\x12\x1e.atoll.v1.BackupClusterRequest\x1a\x1f.atoll.v1.BackupClusterResponse0\x01\x12<\n" +
 	"\n" +
 	"ListEvents\x12\x1b.atoll.v1.ListEventsRequest\x1a\x0f.atoll.v1.Event0\x01\x12>\n" +
-	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\x91\x06\n" +
+	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xda\x06\n" +
 	"\rVolumeService\x12?\n" +
 	"\fCreateVolume\x12\x1d.atoll.v1.CreateVolumeRequest\x1a\x10.atoll.v1.Volume\x12J\n" +
 	"\vListVolumes\x12\x1c.atoll.v1.ListVolumesRequest\x1a\x1d.atoll.v1.ListVolumesResponse\x129\n" +
-	"\tGetVolume\x12\x1a.atoll.v1.GetVolumeRequest\x1a\x10.atoll.v1.Volume\x12?\n" +
+	"\tGetVolume\x12\x1a.atoll.v1.GetVolumeRequest\x1a\x10.atoll.v1.Volume\x12G\n" +
+	"\n" +
+	"CountMedia\x12\x1b.atoll.v1.CountMediaRequest\x1a\x1c.atoll.v1.CountMediaResponse\x12?\n" +
 	"\fResizeVolume\x12\x1d.atoll.v1.ResizeVolumeRequest\x1a\x10.atoll.v1.Volume\x12M\n" +
 	"\fDeleteVolume\x12\x1d.atoll.v1.DeleteVolumeRequest\x1a\x1e.atoll.v1.DeleteVolumeResponse\x12J\n" +
 	"\vCheckVolume\x12\x1c.atoll.v1.CheckVolumeRequest\x1a\x1d.atoll.v1.CheckVolumeResponse\x12A\n" +
@@ -10707,7 +10887,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 161)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 163)
 var file_atoll_proto_goTypes = []any{
 	(*ErrorDetail)(nil),              // 0: atoll.v1.ErrorDetail
 	(*GetStatusRequest)(nil),         // 1: atoll.v1.GetStatusRequest
@@ -10776,351 +10956,357 @@ var file_atoll_proto_goTypes = []any{
 	(*RecoverVolumeRequest)(nil),     // 64: atoll.v1.RecoverVolumeRequest
 	(*MoveVolumeRequest)(nil),        // 65: atoll.v1.MoveVolumeRequest
 	(*ListVolumesRequest)(nil),       // 66: atoll.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),      // 67: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),         // 68: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),      // 69: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),      // 70: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),     // 71: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),       // 72: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),      // 73: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                  // 74: atoll.v1.Version
-	(*CreateVersionRequest)(nil),     // 75: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),    // 76: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),         // 77: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),        // 78: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),       // 79: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),      // 80: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),     // 81: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),     // 82: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),     // 83: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),    // 84: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),    // 85: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),    // 86: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),   // 87: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),      // 88: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),           // 89: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),      // 90: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),     // 91: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                    // 92: atoll.v1.Child
-	(*DiffRequest)(nil),              // 93: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),             // 94: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                // 95: atoll.v1.KeyChange
-	(*Extent)(nil),                   // 96: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),       // 97: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),      // 98: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),       // 99: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),      // 100: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),      // 101: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),       // 102: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),      // 103: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),        // 104: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),       // 105: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                    // 106: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),     // 107: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),   // 108: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),  // 109: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),     // 110: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),    // 111: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),          // 112: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),            // 113: atoll.v1.RenameRequest
-	(*ChangeOwnerRequest)(nil),       // 114: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),     // 115: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                   // 116: atoll.v1.Limits
-	(*Limit)(nil),                    // 117: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),          // 118: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                    // 119: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),         // 120: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),               // 121: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),       // 122: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),         // 123: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),        // 124: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),      // 125: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),        // 126: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),       // 127: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                     // 128: atoll.v1.User
-	(*CreateUserRequest)(nil),        // 129: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),         // 130: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),        // 131: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),        // 132: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),      // 133: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),       // 134: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),      // 135: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),        // 136: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),       // 137: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                     // 138: atoll.v1.Task
-	(*ListTasksRequest)(nil),         // 139: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),        // 140: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),           // 141: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),        // 142: atoll.v1.CancelTaskRequest
-	(*MountRequest)(nil),             // 143: atoll.v1.MountRequest
-	(*MountInfo)(nil),                // 144: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),           // 145: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),          // 146: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),        // 147: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),       // 148: atoll.v1.ListMountsResponse
-	(*InjectRequest)(nil),            // 149: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),           // 150: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),           // 151: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),          // 152: atoll.v1.AddNodeResponse
-	nil,                              // 153: atoll.v1.Volume.PropertiesEntry
-	nil,                              // 154: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                              // 155: atoll.v1.Version.PropertiesEntry
-	nil,                              // 156: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                              // 157: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                              // 158: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                              // 159: atoll.v1.Entry.PropertiesEntry
-	nil,                              // 160: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),    // 161: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),      // 162: google.protobuf.Duration
+	(*CountMediaRequest)(nil),        // 67: atoll.v1.CountMediaRequest
+	(*CountMediaResponse)(nil),       // 68: atoll.v1.CountMediaResponse
+	(*ListVolumesResponse)(nil),      // 69: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),         // 70: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),      // 71: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),      // 72: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),     // 73: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),       // 74: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),      // 75: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                  // 76: atoll.v1.Version
+	(*CreateVersionRequest)(nil),     // 77: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),    // 78: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),         // 79: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),        // 80: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),       // 81: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),      // 82: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),     // 83: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),     // 84: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),     // 85: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),    // 86: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),    // 87: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),    // 88: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),   // 89: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),      // 90: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),           // 91: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),      // 92: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),     // 93: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                    // 94: atoll.v1.Child
+	(*DiffRequest)(nil),              // 95: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),             // 96: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                // 97: atoll.v1.KeyChange
+	(*Extent)(nil),                   // 98: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),       // 99: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),      // 100: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),       // 101: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),      // 102: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),      // 103: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),       // 104: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),      // 105: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),        // 106: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),       // 107: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                    // 108: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),     // 109: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),   // 110: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),  // 111: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),     // 112: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),    // 113: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),          // 114: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),            // 115: atoll.v1.RenameRequest
+	(*ChangeOwnerRequest)(nil),       // 116: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),     // 117: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                   // 118: atoll.v1.Limits
+	(*Limit)(nil),                    // 119: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),          // 120: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                    // 121: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),         // 122: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),               // 123: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),       // 124: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),         // 125: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),        // 126: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),      // 127: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),        // 128: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),       // 129: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                     // 130: atoll.v1.User
+	(*CreateUserRequest)(nil),        // 131: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),         // 132: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),        // 133: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),        // 134: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),      // 135: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),       // 136: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),      // 137: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),        // 138: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),       // 139: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                     // 140: atoll.v1.Task
+	(*ListTasksRequest)(nil),         // 141: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),        // 142: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),           // 143: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),        // 144: atoll.v1.CancelTaskRequest
+	(*MountRequest)(nil),             // 145: atoll.v1.MountRequest
+	(*MountInfo)(nil),                // 146: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),           // 147: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),          // 148: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),        // 149: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),       // 150: atoll.v1.ListMountsResponse
+	(*InjectRequest)(nil),            // 151: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),           // 152: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),           // 153: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),          // 154: atoll.v1.AddNodeResponse
+	nil,                              // 155: atoll.v1.Volume.PropertiesEntry
+	nil,                              // 156: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                              // 157: atoll.v1.Version.PropertiesEntry
+	nil,                              // 158: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                              // 159: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                              // 160: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                              // 161: atoll.v1.Entry.PropertiesEntry
+	nil,                              // 162: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),    // 163: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),      // 164: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	7,   // 0: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	161, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	163, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	4,   // 2: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	5,   // 3: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	6,   // 4: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	3,   // 5: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
-	162, // 6: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	161, // 7: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	161, // 8: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	164, // 6: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	163, // 7: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	163, // 8: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	10,  // 9: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	162, // 10: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	161, // 11: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	164, // 10: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	163, // 11: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	15,  // 12: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
 	18,  // 13: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	162, // 14: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	161, // 15: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	164, // 14: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	163, // 15: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	25,  // 16: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	40,  // 17: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	36,  // 18: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	161, // 19: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	161, // 20: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	162, // 21: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	161, // 22: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	161, // 23: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	163, // 19: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	163, // 20: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	164, // 21: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	163, // 22: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	163, // 23: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	44,  // 24: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	161, // 25: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	161, // 26: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	161, // 27: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	161, // 28: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	161, // 29: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	163, // 25: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	163, // 26: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	163, // 27: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	163, // 28: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	163, // 29: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	53,  // 30: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	55,  // 31: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	54,  // 32: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	162, // 33: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	162, // 34: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	161, // 35: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	153, // 36: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	116, // 37: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	161, // 38: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	164, // 33: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	164, // 34: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	163, // 35: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	155, // 36: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	118, // 37: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	163, // 38: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	57,  // 39: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	161, // 40: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	163, // 40: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	57,  // 41: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	57,  // 42: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	154, // 43: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	116, // 44: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	56,  // 45: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	161, // 46: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	161, // 47: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	155, // 48: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	156, // 49: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	74,  // 50: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	75,  // 51: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	74,  // 52: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	74,  // 53: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	74,  // 54: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	157, // 55: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	92,  // 56: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	96,  // 57: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	95,  // 58: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	158, // 59: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	161, // 60: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	159, // 61: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	106, // 62: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	160, // 63: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	117, // 64: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	117, // 65: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	117, // 66: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	117, // 67: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	117, // 68: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	117, // 69: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	116, // 70: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	161, // 71: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	161, // 72: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	161, // 73: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	161, // 74: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	121, // 75: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	161, // 76: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	161, // 77: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	128, // 78: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	162, // 79: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	161, // 80: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	161, // 81: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	161, // 82: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	138, // 83: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	144, // 84: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	162, // 85: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	1,   // 86: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	8,   // 87: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	11,  // 88: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	12,  // 89: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	13,  // 90: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	16,  // 91: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	19,  // 92: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	21,  // 93: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	23,  // 94: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	26,  // 95: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	27,  // 96: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	28,  // 97: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	30,  // 98: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	32,  // 99: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	34,  // 100: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	41,  // 101: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	37,  // 102: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	38,  // 103: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	42,  // 104: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	45,  // 105: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	47,  // 106: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	50,  // 107: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	51,  // 108: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	62,  // 109: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	66,  // 110: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	68,  // 111: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	69,  // 112: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	70,  // 113: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	72,  // 114: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	63,  // 115: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	64,  // 116: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	65,  // 117: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	58,  // 118: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	60,  // 119: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	75,  // 120: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	77,  // 121: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	79,  // 122: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	80,  // 123: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	82,  // 124: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	83,  // 125: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	85,  // 126: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	86,  // 127: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	88,  // 128: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	89,  // 129: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	90,  // 130: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	93,  // 131: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	97,  // 132: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	99,  // 133: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	101, // 134: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	102, // 135: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	104, // 136: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	107, // 137: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	108, // 138: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	110, // 139: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	112, // 140: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	113, // 141: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	114, // 142: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	115, // 143: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	120, // 144: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	118, // 145: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	122, // 146: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	123, // 147: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	125, // 148: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	126, // 149: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	129, // 150: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	130, // 151: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	132, // 152: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	136, // 153: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	133, // 154: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	134, // 155: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	139, // 156: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	141, // 157: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	142, // 158: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	143, // 159: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	145, // 160: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	147, // 161: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	149, // 162: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	151, // 163: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	2,   // 164: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	9,   // 165: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	10,  // 166: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	10,  // 167: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	14,  // 168: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	17,  // 169: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	20,  // 170: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	22,  // 171: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	24,  // 172: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	24,  // 173: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	24,  // 174: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	29,  // 175: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	31,  // 176: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	33,  // 177: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	35,  // 178: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	40,  // 179: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	35,  // 180: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	39,  // 181: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	43,  // 182: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	46,  // 183: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	48,  // 184: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	49,  // 185: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	52,  // 186: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	56,  // 187: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	67,  // 188: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	56,  // 189: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	56,  // 190: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	71,  // 191: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	73,  // 192: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	56,  // 193: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	56,  // 194: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	56,  // 195: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	59,  // 196: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	61,  // 197: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	76,  // 198: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	78,  // 199: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	76,  // 200: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	81,  // 201: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	74,  // 202: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	84,  // 203: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	74,  // 204: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	87,  // 205: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	56,  // 206: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	138, // 207: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	91,  // 208: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	94,  // 209: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	98,  // 210: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	100, // 211: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	74,  // 212: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	103, // 213: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	105, // 214: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	106, // 215: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	109, // 216: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	111, // 217: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	106, // 218: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	106, // 219: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	106, // 220: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	106, // 221: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	116, // 222: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	119, // 223: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	121, // 224: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	124, // 225: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	106, // 226: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	127, // 227: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	128, // 228: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	131, // 229: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	128, // 230: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	137, // 231: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	128, // 232: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	135, // 233: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	140, // 234: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	138, // 235: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	138, // 236: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	144, // 237: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	146, // 238: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	148, // 239: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	150, // 240: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	152, // 241: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	164, // [164:242] is the sub-list for method output_type
-	86,  // [86:164] is the sub-list for method input_type
-	86,  // [86:86] is the sub-list for extension type_name
-	86,  // [86:86] is the sub-list for extension extendee
-	0,   // [0:86] is the sub-list for field type_name
+	156, // 43: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	118, // 44: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	56,  // 45: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	56,  // 46: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	163, // 47: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	163, // 48: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	157, // 49: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	158, // 50: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	76,  // 51: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	77,  // 52: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	76,  // 53: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	76,  // 54: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	76,  // 55: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	76,  // 56: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	159, // 57: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	94,  // 58: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	98,  // 59: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	97,  // 60: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	160, // 61: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	163, // 62: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	161, // 63: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	108, // 64: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	162, // 65: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	119, // 66: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	119, // 67: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	119, // 68: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	119, // 69: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	119, // 70: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	119, // 71: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	118, // 72: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	163, // 73: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	163, // 74: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	163, // 75: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	163, // 76: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	123, // 77: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	163, // 78: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	163, // 79: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	130, // 80: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	164, // 81: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	163, // 82: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	163, // 83: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	163, // 84: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	140, // 85: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	146, // 86: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	164, // 87: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	1,   // 88: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	8,   // 89: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	11,  // 90: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	12,  // 91: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	13,  // 92: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	16,  // 93: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	19,  // 94: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	21,  // 95: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	23,  // 96: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	26,  // 97: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	27,  // 98: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	28,  // 99: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	30,  // 100: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	32,  // 101: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	34,  // 102: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	41,  // 103: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	37,  // 104: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	38,  // 105: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	42,  // 106: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	45,  // 107: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	47,  // 108: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	50,  // 109: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	51,  // 110: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	62,  // 111: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	66,  // 112: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	70,  // 113: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	67,  // 114: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	71,  // 115: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	72,  // 116: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	74,  // 117: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	63,  // 118: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	64,  // 119: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	65,  // 120: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	58,  // 121: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	60,  // 122: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	77,  // 123: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	79,  // 124: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	81,  // 125: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	82,  // 126: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	84,  // 127: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	85,  // 128: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	87,  // 129: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	88,  // 130: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	90,  // 131: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	91,  // 132: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	92,  // 133: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	95,  // 134: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	99,  // 135: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	101, // 136: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	103, // 137: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	104, // 138: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	106, // 139: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	109, // 140: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	110, // 141: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	112, // 142: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	114, // 143: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	115, // 144: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	116, // 145: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	117, // 146: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	122, // 147: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	120, // 148: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	124, // 149: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	125, // 150: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	127, // 151: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	128, // 152: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	131, // 153: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	132, // 154: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	134, // 155: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	138, // 156: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	135, // 157: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	136, // 158: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	141, // 159: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	143, // 160: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	144, // 161: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	145, // 162: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	147, // 163: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	149, // 164: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	151, // 165: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	153, // 166: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	2,   // 167: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	9,   // 168: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	10,  // 169: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	10,  // 170: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	14,  // 171: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	17,  // 172: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	20,  // 173: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	22,  // 174: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	24,  // 175: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	24,  // 176: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	24,  // 177: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	29,  // 178: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	31,  // 179: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	33,  // 180: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	35,  // 181: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	40,  // 182: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	35,  // 183: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	39,  // 184: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	43,  // 185: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	46,  // 186: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	48,  // 187: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	49,  // 188: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	52,  // 189: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	56,  // 190: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	69,  // 191: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	56,  // 192: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	68,  // 193: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	56,  // 194: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	73,  // 195: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	75,  // 196: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	56,  // 197: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	56,  // 198: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	56,  // 199: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	59,  // 200: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	61,  // 201: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	78,  // 202: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	80,  // 203: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	78,  // 204: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	83,  // 205: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	76,  // 206: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	86,  // 207: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	76,  // 208: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	89,  // 209: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	56,  // 210: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	140, // 211: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	93,  // 212: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	96,  // 213: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	100, // 214: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	102, // 215: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	76,  // 216: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	105, // 217: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	107, // 218: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	108, // 219: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	111, // 220: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	113, // 221: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	108, // 222: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	108, // 223: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	108, // 224: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	108, // 225: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	118, // 226: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	121, // 227: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	123, // 228: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	126, // 229: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	108, // 230: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	129, // 231: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	130, // 232: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	133, // 233: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	130, // 234: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	139, // 235: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	130, // 236: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	137, // 237: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	142, // 238: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	140, // 239: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	140, // 240: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	146, // 241: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	148, // 242: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	150, // 243: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	152, // 244: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	154, // 245: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	167, // [167:246] is the sub-list for method output_type
+	88,  // [88:167] is the sub-list for method input_type
+	88,  // [88:88] is the sub-list for extension type_name
+	88,  // [88:88] is the sub-list for extension extendee
+	0,   // [0:88] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -11129,15 +11315,16 @@ func file_atoll_proto_init() {
 		return
 	}
 	file_atoll_proto_msgTypes[56].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[82].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[132].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[84].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[108].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[134].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   161,
+			NumMessages:   163,
 			NumExtensions: 0,
 			NumServices:   10,
 		},

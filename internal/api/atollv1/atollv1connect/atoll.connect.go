@@ -136,6 +136,9 @@ const (
 	VolumeServiceListVolumesProcedure = "/atoll.v1.VolumeService/ListVolumes"
 	// VolumeServiceGetVolumeProcedure is the fully-qualified name of the VolumeService's GetVolume RPC.
 	VolumeServiceGetVolumeProcedure = "/atoll.v1.VolumeService/GetVolume"
+	// VolumeServiceCountMediaProcedure is the fully-qualified name of the VolumeService's CountMedia
+	// RPC.
+	VolumeServiceCountMediaProcedure = "/atoll.v1.VolumeService/CountMedia"
 	// VolumeServiceResizeVolumeProcedure is the fully-qualified name of the VolumeService's
 	// ResizeVolume RPC.
 	VolumeServiceResizeVolumeProcedure = "/atoll.v1.VolumeService/ResizeVolume"
@@ -1026,6 +1029,9 @@ type VolumeServiceClient interface {
 	ListVolumes(context.Context, *connect.Request[atollv1.ListVolumesRequest]) (*connect.Response[atollv1.ListVolumesResponse], error)
 	// GetVolume describes a medium.
 	GetVolume(context.Context, *connect.Request[atollv1.GetVolumeRequest]) (*connect.Response[atollv1.Volume], error)
+	// Briefly opens idle media that a listing has no figures for, which records them. It
+	// returns after at most 2 s with the media that it has counted.
+	CountMedia(context.Context, *connect.Request[atollv1.CountMediaRequest]) (*connect.Response[atollv1.CountMediaResponse], error)
 	// ResizeVolume grows or shrinks a volume.
 	ResizeVolume(context.Context, *connect.Request[atollv1.ResizeVolumeRequest]) (*connect.Response[atollv1.Volume], error)
 	// DeleteVolume moves a medium to the trash, or deletes it immediately.
@@ -1076,6 +1082,12 @@ func NewVolumeServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			httpClient,
 			baseURL+VolumeServiceGetVolumeProcedure,
 			connect.WithSchema(volumeServiceMethods.ByName("GetVolume")),
+			connect.WithClientOptions(opts...),
+		),
+		countMedia: connect.NewClient[atollv1.CountMediaRequest, atollv1.CountMediaResponse](
+			httpClient,
+			baseURL+VolumeServiceCountMediaProcedure,
+			connect.WithSchema(volumeServiceMethods.ByName("CountMedia")),
 			connect.WithClientOptions(opts...),
 		),
 		resizeVolume: connect.NewClient[atollv1.ResizeVolumeRequest, atollv1.Volume](
@@ -1134,6 +1146,7 @@ type volumeServiceClient struct {
 	createVolume  *connect.Client[atollv1.CreateVolumeRequest, atollv1.Volume]
 	listVolumes   *connect.Client[atollv1.ListVolumesRequest, atollv1.ListVolumesResponse]
 	getVolume     *connect.Client[atollv1.GetVolumeRequest, atollv1.Volume]
+	countMedia    *connect.Client[atollv1.CountMediaRequest, atollv1.CountMediaResponse]
 	resizeVolume  *connect.Client[atollv1.ResizeVolumeRequest, atollv1.Volume]
 	deleteVolume  *connect.Client[atollv1.DeleteVolumeRequest, atollv1.DeleteVolumeResponse]
 	checkVolume   *connect.Client[atollv1.CheckVolumeRequest, atollv1.CheckVolumeResponse]
@@ -1157,6 +1170,11 @@ func (c *volumeServiceClient) ListVolumes(ctx context.Context, req *connect.Requ
 // GetVolume calls atoll.v1.VolumeService.GetVolume.
 func (c *volumeServiceClient) GetVolume(ctx context.Context, req *connect.Request[atollv1.GetVolumeRequest]) (*connect.Response[atollv1.Volume], error) {
 	return c.getVolume.CallUnary(ctx, req)
+}
+
+// CountMedia calls atoll.v1.VolumeService.CountMedia.
+func (c *volumeServiceClient) CountMedia(ctx context.Context, req *connect.Request[atollv1.CountMediaRequest]) (*connect.Response[atollv1.CountMediaResponse], error) {
+	return c.countMedia.CallUnary(ctx, req)
 }
 
 // ResizeVolume calls atoll.v1.VolumeService.ResizeVolume.
@@ -1207,6 +1225,9 @@ type VolumeServiceHandler interface {
 	ListVolumes(context.Context, *connect.Request[atollv1.ListVolumesRequest]) (*connect.Response[atollv1.ListVolumesResponse], error)
 	// GetVolume describes a medium.
 	GetVolume(context.Context, *connect.Request[atollv1.GetVolumeRequest]) (*connect.Response[atollv1.Volume], error)
+	// Briefly opens idle media that a listing has no figures for, which records them. It
+	// returns after at most 2 s with the media that it has counted.
+	CountMedia(context.Context, *connect.Request[atollv1.CountMediaRequest]) (*connect.Response[atollv1.CountMediaResponse], error)
 	// ResizeVolume grows or shrinks a volume.
 	ResizeVolume(context.Context, *connect.Request[atollv1.ResizeVolumeRequest]) (*connect.Response[atollv1.Volume], error)
 	// DeleteVolume moves a medium to the trash, or deletes it immediately.
@@ -1253,6 +1274,12 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 		VolumeServiceGetVolumeProcedure,
 		svc.GetVolume,
 		connect.WithSchema(volumeServiceMethods.ByName("GetVolume")),
+		connect.WithHandlerOptions(opts...),
+	)
+	volumeServiceCountMediaHandler := connect.NewUnaryHandler(
+		VolumeServiceCountMediaProcedure,
+		svc.CountMedia,
+		connect.WithSchema(volumeServiceMethods.ByName("CountMedia")),
 		connect.WithHandlerOptions(opts...),
 	)
 	volumeServiceResizeVolumeHandler := connect.NewUnaryHandler(
@@ -1311,6 +1338,8 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 			volumeServiceListVolumesHandler.ServeHTTP(w, r)
 		case VolumeServiceGetVolumeProcedure:
 			volumeServiceGetVolumeHandler.ServeHTTP(w, r)
+		case VolumeServiceCountMediaProcedure:
+			volumeServiceCountMediaHandler.ServeHTTP(w, r)
 		case VolumeServiceResizeVolumeProcedure:
 			volumeServiceResizeVolumeHandler.ServeHTTP(w, r)
 		case VolumeServiceDeleteVolumeProcedure:
@@ -1346,6 +1375,10 @@ func (UnimplementedVolumeServiceHandler) ListVolumes(context.Context, *connect.R
 
 func (UnimplementedVolumeServiceHandler) GetVolume(context.Context, *connect.Request[atollv1.GetVolumeRequest]) (*connect.Response[atollv1.Volume], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.GetVolume is not implemented"))
+}
+
+func (UnimplementedVolumeServiceHandler) CountMedia(context.Context, *connect.Request[atollv1.CountMediaRequest]) (*connect.Response[atollv1.CountMediaResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.CountMedia is not implemented"))
 }
 
 func (UnimplementedVolumeServiceHandler) ResizeVolume(context.Context, *connect.Request[atollv1.ResizeVolumeRequest]) (*connect.Response[atollv1.Volume], error) {

@@ -1,0 +1,70 @@
+package server
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// listings: every server lists the figures of a medium that is open, idle, or was left without any.
+func (r routing) listings(t *testing.T) {
+	const name, size = "listed/disk", 16 << 16
+	ctx, ok, c := t.Context(), succeeds(t), client(t, r.first)
+	// figures returns what the listings of both servers say: data, versions and whether it has a primary.
+	figures := func() (all []string) {
+		show := func(mapped *int64, versions *int32, server string) {
+			if mapped == nil || versions == nil {
+				all = append(all, "unknown")
+			} else {
+				all = append(all, fmt.Sprint(*mapped, *versions, server != ""))
+			}
+		}
+		for _, s := range []*Server{r.first, r.second} {
+			media, err := s.control.Media(ctx, "all", "listed/", 1)
+			ok(media, err)
+			show(media[0].MappedBytes, media[0].Versions, media[0].Server)
+			dir, err := s.control.ListDirectory(ctx, &atollv1.ListDirectoryRequest{Path: "listed", Usage: true})
+			ok(dir, err)
+			show(dir.Entries[0].MappedBytes, dir.Entries[0].Versions, dir.Entries[0].Server)
+		}
+		return slices.Compact(all)
+	}
+	listed := func(want string) {
+		t.Helper()
+		eventually(t, "listed as "+want, func() bool { return slices.Equal(figures(), []string{want}) })
+	}
+	create(t, r.first, name, "writeback")
+	listed("0 0 false")
+	dev := open(t, r.first, name)
+	fill(t, dev, 8, true)
+	backup(t, c, "v1", name)
+	listed(fmt.Sprint(size/2, 1, true))
+	fill(t, dev, 16, false) // only closing writes these out
+	r.first.volumes.Release(dev)
+	id := r.id(t, name)
+	eventually(t, "closed", func() bool { return r.first.volumes.CloseID(ctx, id) })
+	listed(fmt.Sprint(size, 1, false))
+
+	crashed, err := r.first.cat.OpenSession(ctx, catalog.Process{Host: "crashed"})
+	ok(crashed, err)
+	ok(r.first.cat.Acquire(ctx, id, crashed))
+	ok(nil, crashed.Close(ctx))
+	listed("unknown")
+	count := &atollv1.CountMediaRequest{Names: []string{name, "listed/none"}}
+	if got, err := r.second.control.CountMedia(api.WithCaller(ctx, api.Caller{Name: "alice"}), count); err != nil || len(got.Volumes) > 0 {
+		t.Errorf("another user has counted %v, %v", got, err)
+	}
+	listed("unknown")
+	eventually(t, "counted", func() bool {
+		got, err := client(t, r.second).Volumes.CountMedia(ctx, message(count))
+		return err == nil && len(got.Msg.Volumes) == 1 && got.Msg.Volumes[0].GetMappedBytes() == size
+	})
+	eventually(t, "closed", func() bool { return r.second.volumes.CloseID(ctx, id) })
+	listed(fmt.Sprint(size, 1, false))
+	want(t, errorOf(r.first.control.CountMedia(ctx, &atollv1.CountMediaRequest{Names: make([]string, 1001)})), atoll.ErrTooLarge)
+}
