@@ -40,16 +40,19 @@ both server and client. Start with "atoll demo", or run "atoll server" and then
 		return client.UsageError{Err: fmt.Errorf("%w; see \"%s --help\"", err, cmd.CommandPath())}
 	})
 	app.AddFlags(root)
-	root.AddGroup(&cobra.Group{ID: "run", Title: "Servers and setup:"}, &cobra.Group{ID: "use", Title: "Data:"}, &cobra.Group{ID: "look", Title: "Monitoring and maintenance:"})
+	root.AddGroup(&cobra.Group{ID: groupKinds, Title: "Kinds of media:"}, &cobra.Group{ID: groupMedia, Title: "Media of any kind:"},
+		&cobra.Group{ID: groupVersions, Title: "Versions and clones:"}, &cobra.Group{ID: "use", Title: "Files, users and other tools:"},
+		&cobra.Group{ID: "run", Title: "Servers and setup:"}, &cobra.Group{ID: "look", Title: "Monitoring and maintenance:"})
 	root.AddCommand(app.volumeCommand(), app.fsCommand(), app.dbCommand(), app.snapCommand(), app.nodeCommand(), app.statusCommand(), app.doctorCommand(),
 		app.configCommand(), app.tokenCommand(), app.certificateCommand(), app.userCommand(), app.taskCommand(), client.ExitCodesHelp())
 	root.AddCommand(app.controllerCommand(), app.topCommand(), app.eventsCommand(), app.supportCommand())
-	root.AddCommand(app.copyCommand(), app.consoleCommand(), app.quotaCommand(), app.moveCommand())
+	root.AddCommand(app.copyCommand(), app.consoleCommand(), app.moveCommand())
 	root.AddCommand(app.verifyCommand())
 	root.AddCommand(app.treeCommands()...)
 	root.AddCommand(app.mediaCommands()...)
 	root.AddCommand(app.mountCommands()...)
-	root.AddCommand(app.pythonCommand(), app.manCommand())
+	root.AddCommand(app.pythonCommand(), app.manCommand(), app.versionCommand())
+	addOverview(root)
 	fit(root)
 	return root
 }
@@ -93,7 +96,9 @@ func Run(ctx context.Context, app *App, root *cobra.Command, args []string) int 
 	root.InitDefaultCompletionCmd(args...)
 	strictHelp(root)
 	strict(root)
-	completeFlags(root)
+	if slices.Contains(args, cobra.ShellCompRequestCmd) || slices.Contains(args, cobra.ShellCompNoDescRequestCmd) {
+		completeFlags(root) // it takes longer than most commands
+	}
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		return client.ExitOK
@@ -126,7 +131,9 @@ func strict(c *cobra.Command) {
 				return c.Help()
 			}
 			text := fmt.Sprintf("unknown command %q for %q", args[0], c.CommandPath())
-			if s := c.SuggestionsFor(args[0]); len(s) > 0 {
+			if top, _, err := c.Root().Find(args[:1]); err == nil && top.HasParent() && !top.Hidden {
+				text += fmt.Sprintf("; did you mean %q?", top.CommandPath())
+			} else if s := c.SuggestionsFor(args[0]); len(s) > 0 {
 				text += fmt.Sprintf("; did you mean %q?", s[0])
 			} else if list, _, err := c.Find([]string{"ls"}); err == nil && list != c && c.HasParent() {
 				text += fmt.Sprintf("; to list: %q", list.CommandPath())

@@ -131,7 +131,7 @@ func (a *App) CheckCommand(offline OfflineCheck) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "check [NAME...]", Aliases: []string{"fsck"},
 		Short:   "Check media for consistency, online or on a stopped server",
-		GroupID: "look",
+		GroupID: groupMedia,
 		Long: `Check that the maps, manifests and segments of the named media, or of all media,
 agree. Client I/O continues during the check. With --read, every replica is read
 and verified, and damage is repaired.
@@ -172,7 +172,7 @@ was found, but the check is incomplete.`,
 	f.BoolVar(&read, "read", false, "read and verify every replica, and repair damage")
 	f.StringVar(&data, "data", "", "data directory of a stopped server to check offline")
 	f.StringSliceVar(&disks, "disk", nil, "a disk of that server; repeatable (default: those under --data)")
-	cmd.ValidArgsFunction = a.CompleteVolumes
+	cmd.ValidArgsFunction, cmd.Annotations = a.CompleteVolumes, map[string]string{listedKind: kindAny.listed()}
 	return cmd
 }
 

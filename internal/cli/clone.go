@@ -30,7 +30,7 @@ data. If you name no version, one is taken of the current state. The version
 need not be protected, and the parent can be deleted: shared data is kept as
 long as the clone needs it.
 
-` + flattenHelp,
+"atoll volume flatten" makes a clone independent of its parent.`,
 		Example: "  atoll volume clone disk1@monday rescue\n  atoll volume clone disk1 try-out",
 		Args:    exactArgs(2, "NAME[@VERSION] and the new name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -58,7 +58,7 @@ long as the clone needs it.
 		},
 	}
 	snap.add(cmd)
-	cmd.Flags().StringVar(&req.Cache, "cache", "", "cache mode, as in volume create")
+	cmd.Flags().StringVar(&req.Cache, "cache", "", "cache mode of a volume, as in volume create")
 	cmd.Flags().StringVar(&req.Owner, "owner", "", "owner of the clone (default: you)")
 	return cmd
 }
@@ -114,9 +114,8 @@ func (a *App) volumeFlatten() *cobra.Command {
 		Use:   "flatten NAME",
 		Short: "Make a clone independent of its parent",
 		Long: `Copy the data that a clone shares with its parent, so that it no longer depends
-on the parent. This works for clones of file systems and databases too. It is
-rarely needed: clones of any depth are as fast as their parents, and parents can
-be deleted.`,
+on the parent. It is rarely needed: clones of any depth are as fast as their
+parents, and parents can be deleted.`,
 		Example: "  atoll volume flatten rescue\n  atoll volume flatten rescue --background; atoll task ls",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -230,20 +229,22 @@ func (a *App) volumeChildren() *cobra.Command {
 func (a *App) volumeRename() *cobra.Command {
 	var replace bool
 	cmd := &cobra.Command{
-		Use:     "rename NAME NEW",
-		Aliases: []string{"mv"},
-		Short:   "Rename a volume or move it to another directory",
-		Example: "  atoll volume rename disk1 archive/disk1",
+		Use:     "mv NAME[@VERSION] NEW",
+		Short:   "Rename a volume or a version",
+		Example: "  atoll volume mv disk1 archive/disk1\n  atoll volume mv disk1@3 before-upgrade",
 		Args:    exactArgs(2, "a name and the new name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.rename(cmd, volumeName(args[0]), volumeName(args[1]), replace)
 		},
 	}
-	cmd.Flags().BoolVar(&replace, "replace", false, "if the new name exists, move that volume to the trash")
+	cmd.Flags().BoolVar(&replace, "replace", false, "if the new name exists, move that medium to the trash")
 	return cmd
 }
 
 func (a *App) rename(cmd *cobra.Command, from, to string, replace bool) error {
+	if namesVersion(from) {
+		return a.snapRename().RunE(cmd, []string{from, to})
+	}
 	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 		r, err := c.Names.Rename(ctx, connect.NewRequest(&atollv1.RenameRequest{From: from, To: to, Replace: replace}))
 		if err != nil {
@@ -363,6 +364,3 @@ func (o *ImportOptions) ChangeLayout(source map[string]string) {
 		propStripeUnit: fmt.Sprint(h.StripeUnit), propStripeCount: fmt.Sprint(h.StripeCount),
 	}
 }
-
-// flattenHelp names a command that exists only under "volume", so reword leaves it alone.
-const flattenHelp = `"atoll volume flatten" makes a clone of any kind independent of its parent.`

@@ -103,15 +103,19 @@ func (a *App) completeTrash(_ *cobra.Command, args []string, prefix string) ([]s
 	})
 }
 
-// CompleteVolumes completes volume names, quickly or not at all.
-func (a *App) CompleteVolumes(_ *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+// CompleteVolumes completes the names of the command's kind of media, by default volumes, quickly or not at all.
+func (a *App) CompleteVolumes(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 	return a.complete(args, prefix, func(ctx context.Context, c *api.Client) (names []string, err error) {
-		r, err := c.Volumes.ListVolumes(ctx, connect.NewRequest(&atollv1.ListVolumesRequest{}))
+		r, err := c.Volumes.ListVolumes(ctx, connect.NewRequest(&atollv1.ListVolumesRequest{Kind: cmd.Annotations[listedKind]}))
 		if err != nil {
 			return nil, err
 		}
 		for _, v := range r.Msg.Volumes {
-			names = append(names, v.Name+"\t"+client.FormatSize(v.SizeBytes))
+			what := kindOf(v.Kind).name
+			if v.SizeBytes > 0 {
+				what = client.FormatSize(v.SizeBytes)
+			}
+			names = append(names, v.Name+"\t"+what)
 		}
 		return names, nil
 	})

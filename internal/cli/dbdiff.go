@@ -22,7 +22,6 @@ func (a *App) dbDiff() *cobra.Command {
 		Long: `List the keys that were added (+), removed (-) or modified (M) since a version,
 with their types. JSON output encodes keys in base64.`,
 		Example:           "  atoll db diff todo@monday\n  atoll db diff todo@monday --to tuesday",
-		GroupID:           "versions",
 		Args:              exactArgs(1, "NAME@VERSION"),
 		ValidArgsFunction: a.completeArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -33,6 +33,9 @@ zeros in the later state.`,
 			if err != nil {
 				return err
 			}
+			if s.Version != "" && from == "" {
+				a.Hint("this is all data of %s; \"atoll changes %[1]s\" lists what changed since", s)
+			}
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				err := a.printDiff(ctx, c, &atollv1.DiffRequest{Name: s.String(), From: from})
 				return a.DidYouMean(ctx, c, s.String(), err)
@@ -128,7 +131,7 @@ type Usage struct {
 	Used        int64  `json:"usedBytes"` // changed since the version before
 }
 
-func (a *App) volumeUsage() *cobra.Command {
+func (a *App) volumeUsage(k kind) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "du [NAME[@VERSION]]...",
 		Aliases: []string{"disk-usage"},
@@ -136,10 +139,11 @@ func (a *App) volumeUsage() *cobra.Command {
 		Long: `Show the space used by volumes and their versions. Each version, and the current
 state, counts the data that changed since the previous version.`,
 		Example: "  atoll volume du\n  atoll volume du disk1",
+		Args:    cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				var all []Usage
-				specs, err := specsOrAll(ctx, c, args)
+				specs, err := specsOrAll(ctx, c, k, args)
 				if err != nil {
 					return err
 				}
@@ -164,8 +168,8 @@ state, counts the data that changed since the previous version.`,
 	return cmd
 }
 
-// specsOrAll reads the arguments; none means all volumes.
-func specsOrAll(ctx context.Context, c *api.Client, args []string) ([]Spec, error) {
+// specsOrAll reads the arguments; none means all media of the kind.
+func specsOrAll(ctx context.Context, c *api.Client, k kind, args []string) ([]Spec, error) {
 	var out []Spec
 	for _, arg := range args {
 		s, err := ParseSpec(arg)
@@ -177,7 +181,7 @@ func specsOrAll(ctx context.Context, c *api.Client, args []string) ([]Spec, erro
 	if len(args) > 0 {
 		return out, nil
 	}
-	vols, err := listVolumes(ctx, c)
+	vols, err := listMedia(ctx, c, k.listed())
 	for _, v := range vols {
 		out = append(out, Spec{Name: v.Name})
 	}
@@ -206,7 +210,7 @@ func VolumeUsage(ctx context.Context, c *api.Client, s Spec) ([]Usage, error) {
 	for _, v := range r.Versions {
 		number := strconv.FormatUint(v.Number, 10)
 		if only == nil || only == v {
-			used, err := changedBytes(ctx, c, &atollv1.DiffRequest{Name: s.Name + "@" + number, From: before})
+			used, err := changedBytes(ctx, c, &atollv1.DiffRequest{Name: s.Name + "@" + number, From: before, AnyKind: true})
 			if err != nil {
 				return nil, err
 			}
@@ -217,7 +221,7 @@ func VolumeUsage(ctx context.Context, c *api.Client, s Spec) ([]Usage, error) {
 	if only != nil {
 		return out, nil
 	}
-	used, err := changedBytes(ctx, c, &atollv1.DiffRequest{Name: s.Name, From: before})
+	used, err := changedBytes(ctx, c, &atollv1.DiffRequest{Name: s.Name, From: before, AnyKind: true})
 	return append(out, Usage{Name: vol.Name, ID: vol.Id, Provisioned: ExactSize(vol.Properties, vol.SizeBytes), Used: used}), err
 }
 
@@ -254,10 +258,10 @@ func (a *App) printUsage(all []Usage) error {
 			provisioned += u.Provisioned
 		}
 		used += u.Used
-		rows = append(rows, []string{name, a.Size(u.Provisioned), a.Size(u.Used)})
+		rows = append(rows, []string{name, a.sizeIf(u.Provisioned), a.Size(u.Used)})
 	}
 	if len(all) > 1 {
-		rows = append(rows, []string{"<TOTAL>", a.Size(provisioned), a.Size(used)})
+		rows = append(rows, []string{"<TOTAL>", a.sizeIf(provisioned), a.Size(used)})
 	}
 	a.Table([]string{"NAME", ">PROVISIONED", ">USED"}, rows)
 	return nil

@@ -26,7 +26,8 @@ func (a *App) eventsCommand() *cobra.Command {
 		GroupID: "look",
 		Long: `Show the cluster's events, oldest first: servers and nodes going up and down,
 repairs, failovers, certificate changes, refused callers, and every command that
-changed something. The cluster keeps the last few thousand events.
+changed something. Dry runs are not recorded. The cluster keeps the last few
+thousand events.
 
 The kinds are node, server, move, medium, health, controller, security and call.`,
 		Args: cobra.NoArgs,
@@ -51,7 +52,7 @@ The kinds are node, server, move, medium, health, controller, security and call.
 	f.BoolVarP(&r.Follow, "follow", "f", false, "keep printing new events as they occur")
 	f.StringVar(&since, "since", "", "start this long ago (30m, 2h, 7d) or at a time (2026-01-31, 2026-01-31T12:00:00Z)")
 	f.StringSliceVar(&r.Kinds, "kind", nil, "only events of this kind; repeatable")
-	f.StringVar(&r.Object, "object", "", "only events about this object, such as a volume name or \"node 3\"")
+	f.StringVar(&r.Object, "object", "", "only events about this object, such as a medium's name or \"node 3\"")
 	f.StringVar(&r.MinLevel, "level", "", "minimum level: info, warn or error")
 	f.Int32VarP(&r.Limit, "limit", "n", 50, "show at most this many of the newest events; 0 for all")
 	return cmd
@@ -101,6 +102,8 @@ func eventLine(e *atollv1.Event) string {
 	case e.Object == "":
 	case e.Kind == "call" || e.Kind == "security" || e.Kind == "controller":
 		text += ": " + e.Object
+	case e.MediumKind != "":
+		text = kindOf(e.MediumKind).name + " " + e.Object + " " + text
 	default:
 		text = e.Object + " " + text
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/files"
 )
@@ -57,48 +59,47 @@ func (s fileSpec) parts() (medium, version string) {
 	return medium, version
 }
 
-// withFiles adds to the commands for file systems those for the files in them. Where one
-// name does for both, the argument tells which is meant.
-func (a *App) withFiles(cmd *cobra.Command) *cobra.Command {
-	add := func(c *cobra.Command) {
-		c.GroupID, c.ValidArgsFunction = "files", a.completeArgs
-		cmd.AddCommand(c)
-	}
-	cmd.AddGroup(&cobra.Group{ID: "files", Title: "Files:"})
-	add(a.fileCat())
-	add(a.fileMkdir())
-	add(a.fileUsage())
-	add(a.fileStats())
-	add(a.fileDiff())
-	add(a.fileQuota())
-	add(a.fileTrash())
-	for _, c := range cmd.Commands() {
-		if c.Name() == "ls" {
-			c.Use, c.Short = "ls [NAME:/PATH]", "List file systems, or a directory in one"
-			c.Example = "  atoll fs ls\n  atoll fs ls photos:/2024\n  atoll fs ls photos@monday:/ -r"
-			var deep bool
-			c.Flags().BoolVarP(&deep, "recursive", "r", false, "list subdirectories recursively")
-			forPaths(c, func(cmd *cobra.Command, args []fileSpec) error { return a.listFiles(cmd, args, deep) })
-		}
-		a.withPaths(kindFS, c)
-	}
-	return cmd
+// listingFiles lets "fs ls" list the directories in file systems, too.
+func (a *App) listingFiles(c *cobra.Command) *cobra.Command {
+	c.Use, c.Short = "ls [NAME:/PATH]", "List file systems, or a directory in one"
+	c.Example = "  atoll fs ls\n  atoll fs ls photos:/2024\n  atoll fs ls photos@monday:/ -r"
+	var deep bool
+	c.Flags().BoolVarP(&deep, "recursive", "r", false, "list subdirectories recursively")
+	forPaths(c, func(cmd *cobra.Command, args []fileSpec) error { return a.listFiles(cmd, args, deep) })
+	return c
 }
 
-// withPaths lets a command that removes or restores media do so with files in them, too.
+// withPaths lets a verb for media work on the files in a file system, too. The argument tells which is meant.
 func (a *App) withPaths(k kind, c *cobra.Command) {
 	switch c.Name() {
 	case "rm":
-		c.Use, c.Short = "rm NAME|NAME:/PATH...", "Remove "+k.plural+" (to the trash), or files in them"
+		c.Use, c.Short = "rm NAME[@VERSION]|NAME:/PATH...", "Move "+k.plural+" to the trash, or delete versions or files"
 		c.Example += fmt.Sprintf("\n  %s rm photos:/old.jpg\n  %[1]s rm -r photos:/2019", k.command())
 		var deep bool
 		c.Flags().BoolVarP(&deep, "recursive", "r", false, "for paths: remove directories and their contents")
-		forPaths(c, func(cmd *cobra.Command, args []fileSpec) error { return a.removeFiles(cmd, args, deep) })
+		forPaths(c, func(cmd *cobra.Command, args []fileSpec) error {
+			if flagIsSet(cmd, "versions") {
+				return client.Usagef("--versions takes the name of a file system, not a path")
+			}
+			return a.removeFiles(cmd, args, deep, flagIsSet(cmd, "dry-run"))
+		})
 	case "restore":
 		c.Use, c.Short = "restore NAME@VERSION[:/PATH]", "Restore a "+k.name+", or files in it, to a version"
 		c.Long += "\n\nWith a path, only that path is restored. A file replaces the current one. A\ndirectory gets back every entry that the version has; newer entries are kept."
 		c.Example += fmt.Sprintf("\n  %s restore photos@monday:/2024/a.jpg", k.command())
 		forPaths(c, a.restoreFiles)
+	case "changes":
+		c.Use += "[:/PATH]"
+		c.Example += fmt.Sprintf("\n  %s changes photos@monday:/2024", k.command())
+	case "du":
+		c.Use = "du [NAME[@VERSION][:/PATH]]..."
+		c.Long += "\n\nWith a path, show the space used by that file or directory tree."
+		c.Example += fmt.Sprintf("\n  %s du photos:/\n  %[1]s du 'photos:/*'", k.command())
+		forPaths(c, a.showFileUsage)
+	case "quota":
+		if k == kindFS { // its --user would hide the global flag
+			a.withFileQuotas(c)
+		}
 	}
 }
 
@@ -200,14 +201,17 @@ func (a *App) listFiles(cmd *cobra.Command, specs []fileSpec, deep bool) error {
 	case a.Output == "table" && len(rows) > 0:
 		slices.SortFunc(rows, func(x, y []string) int { return strings.Compare(x[len(x)-1], y[len(y)-1]) })
 		a.Table([]string{"MODE", "OWNER", ">SIZE", "CHANGED", "NAME"}, rows)
-	case len(rows) == 0:
-		a.Hint("no such file or directory")
+	case a.Output == "table":
+		a.Hint("the directory is empty")
 	}
 	return nil
 }
 
-func (a *App) removeFiles(cmd *cobra.Command, specs []fileSpec, deep bool) error {
+func (a *App) removeFiles(cmd *cobra.Command, specs []fileSpec, deep, dry bool) error {
 	return a.eachFile(cmd, specs, func(ctx context.Context, t *files.Tree, s fileSpec) error {
+		if dry {
+			return a.wouldRemove(ctx, t, s, deep)
+		}
 		err := t.Remove(ctx, s.path, deep)
 		if err != nil && !deep {
 			if e, serr := t.Stat(ctx, s.path); serr == nil && e.Type == files.TypeDir {
@@ -216,6 +220,25 @@ func (a *App) removeFiles(cmd *cobra.Command, specs []fileSpec, deep bool) error
 		}
 		return err
 	})
+}
+
+// wouldRemove is the dry run of removing a path.
+func (a *App) wouldRemove(ctx context.Context, t *files.Tree, s fileSpec, deep bool) error {
+	e, err := t.Stat(ctx, s.path)
+	if err != nil {
+		return err
+	}
+	if e.Type == files.TypeDir && !deep {
+		for _, err := range t.List(ctx, s.path, false) {
+			return cmp.Or(err, api.WithHint(fmt.Errorf("%s is not empty: %w", s, atoll.ErrBusy), "-r removes directories and their contents"))
+		}
+	}
+	if a.Output != "table" {
+		e.Path = s.path
+		return a.Plain(e)
+	}
+	fmt.Fprintf(a.Out, "would delete %s\n", s)
+	return nil
 }
 
 func (a *App) restoreFiles(cmd *cobra.Command, specs []fileSpec) error {
@@ -285,97 +308,90 @@ func (a *App) fileMkdir() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				for _, s := range specs {
-					if err := files.At(c.Do, s.name).Mkdir(ctx, s.path, files.Attrs{}, parents); err != nil {
-						return err
-					}
-				}
-				return nil
-			})
+			return a.makeDirectories(cmd, specs, parents)
 		},
 	}
 	cmd.Flags().BoolVarP(&parents, "parents", "P", false, "create parent directories; no error if the directory exists")
 	return cmd
 }
 
-func (a *App) fileUsage() *cobra.Command {
-	return &cobra.Command{
-		Use:     "du NAME[@VERSION]:/PATH...",
-		Short:   "Show the space used by files and directories",
-		Example: "  atoll fs du photos:/\n  atoll fs du 'photos:/*'",
-		Args:    someArgs("a path, such as photos:/"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			specs, err := wantFiles(args)
-			if err != nil {
+func (a *App) makeDirectories(cmd *cobra.Command, specs []fileSpec, parents bool) error {
+	return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
+		for _, s := range specs {
+			if err := files.At(c.Do, s.name).Mkdir(ctx, s.path, files.Attrs{}, parents); err != nil {
 				return err
 			}
-			type line struct {
-				Path string `json:"path"`
-				files.Usage
-			}
-			var all []line
-			err = a.eachFile(cmd, specs, func(ctx context.Context, t *files.Tree, s fileSpec) error {
-				u, err := t.Usage(ctx, s.path)
-				all = append(all, line{s.String(), u})
-				return err
-			})
-			if err != nil {
-				return err
-			}
-			if a.Output != "table" {
-				return a.Plain(all)
-			}
-			rows := [][]string{}
-			for _, l := range all {
-				rows = append(rows, []string{a.Size(l.Size), a.Size(l.Bytes), fmt.Sprint(l.Files), fmt.Sprint(l.Dirs), l.Path})
-			}
-			a.Table([]string{">SIZE", ">TAKES", ">FILES", ">DIRS", "PATH"}, rows)
-			return nil
-		},
-	}
+		}
+		return nil
+	})
 }
 
-func (a *App) fileQuota() *cobra.Command {
+func (a *App) showFileUsage(cmd *cobra.Command, specs []fileSpec) error {
+	type line struct {
+		Path string `json:"path"`
+		files.Usage
+	}
+	var all []line
+	err := a.eachFile(cmd, specs, func(ctx context.Context, t *files.Tree, s fileSpec) error {
+		u, err := t.Usage(ctx, s.path)
+		all = append(all, line{s.String(), u})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if a.Output != "table" {
+		return a.Plain(all)
+	}
+	rows := [][]string{}
+	for _, l := range all {
+		rows = append(rows, []string{a.Size(l.Size), a.Size(l.Bytes), fmt.Sprint(l.Files), fmt.Sprint(l.Dirs), l.Path})
+	}
+	a.Table([]string{">SIZE", ">TAKES", ">FILES", ">DIRS", "PATH"}, rows)
+	return nil
+}
+
+// withFileQuotas lets "fs quota" limit directories and Unix users, too.
+func (a *App) withFileQuotas(cmd *cobra.Command) {
 	var size, user string
 	var count int64
 	var none bool
-	cmd := &cobra.Command{
-		Use:   "quota NAME:/PATH...",
-		Short: "Show or set the quota of a directory or user",
-		Long: `Show the quota and usage of a directory tree, or of a user across the file
-system. Set the quota with --size or --files, or remove it with --none. Writes
-beyond the quota fail with EDQUOT; existing data is kept.`,
-		Example: "  atoll fs quota 'photos:/*'\n  atoll fs quota photos:/2024 --size 10G --files 100000\n  atoll fs quota photos:/ --user 1000 --size 50G",
-		Args:    someArgs("a path, such as photos:/2024"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			specs, err := wantFiles(args)
-			if err != nil {
+	cmd.Use, cmd.Short = "quota NAME [SIZE|none] | NAME:/PATH...", "Show or set the quota of a file system, directory or Unix user"
+	cmd.Long += `
+
+With a path, show the quota and usage of a directory tree, or of a user across
+the file system. Set the quota with --size or --files, or remove it with --none.
+Writes beyond the quota fail with EDQUOT; existing data is kept.`
+	cmd.Example += "\n  atoll fs quota 'photos:/*'\n  atoll fs quota photos:/2024 --size 10G --files 100000\n  atoll fs quota photos:/ --user 1000 --size 50G"
+	whole := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if size != "" || user != "" || count != 0 || none {
+			return client.Usagef("--size, --files, --user and --none take a path, such as %s:/", args[0])
+		}
+		return whole(cmd, args)
+	}
+	forPaths(cmd, func(cmd *cobra.Command, specs []fileSpec) (err error) {
+		q := files.Quota{Files: count}
+		if size != "" {
+			if q.Bytes, err = client.ParseSize(size); err != nil {
 				return err
 			}
-			q := files.Quota{Files: count}
-			if size != "" {
-				if q.Bytes, err = client.ParseSize(size); err != nil {
-					return err
-				}
+		}
+		set := q != files.Quota{}
+		if set && none || count < 0 {
+			return client.Usagef("want --size or --files greater than 0, or --none")
+		}
+		return a.showQuotas(cmd, specs, user, func(ctx context.Context, t *files.Tree, p string) error {
+			if !set && !none {
+				return nil
 			}
-			set := q != files.Quota{}
-			if set && none || count < 0 {
-				return client.Usagef("want --size or --files greater than 0, or --none")
-			}
-			return a.showQuotas(cmd, specs, user, func(ctx context.Context, t *files.Tree, p string) error {
-				if !set && !none {
-					return nil
-				}
-				return t.SetQuota(ctx, p, user, q)
-			})
-		},
-	}
+			return t.SetQuota(ctx, p, user, q)
+		})
+	})
 	cmd.Flags().StringVar(&size, "size", "", "limit on data, such as 10G")
 	cmd.Flags().Int64Var(&count, "files", 0, "limit on the number of files and directories")
 	cmd.Flags().StringVar(&user, "user", "", "numeric user ID to use instead of the directory")
-	cmd.Flags().BoolVar(&none, "none", false, "remove the quota")
-	return cmd
+	cmd.Flags().BoolVar(&none, "none", false, "remove the quota of a path")
 }
 
 // showQuotas prints quotas after first was called for each.

@@ -2,26 +2,45 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/cli/client"
 	"github.com/atollstore/atoll/internal/files"
 )
 
+// fileTrash is the former name of fileDeleted.
 func (a *App) fileTrash() *cobra.Command {
+	cmd := a.fileDeleted()
+	cmd.Use = "trash NAME"
+	const hint = `removed file systems are in "atoll trash ls"`
+	cmd.Args = exactArgs(1, "a file system's name ("+hint+")")
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		err := run(cmd, args)
+		if errors.Is(err, atoll.ErrNotExist) && !cmd.Flags().Changed("put-back") {
+			return api.WithHint(err, hint)
+		}
+		return err
+	}
+	return superseded(cmd, "atoll fs deleted")
+}
+
+func (a *App) fileDeleted() *cobra.Command {
 	var days int
 	var back string
 	cmd := &cobra.Command{
-		Use:   "trash NAME",
+		Use:   "deleted NAME",
 		Short: "Set how long deleted files are kept, or recover them",
 		Long: `Show or set how many days a file system keeps files that were deleted or
 replaced. They stay in its .trash directory, in one subdirectory per hour (UTC),
 until they expire or are deleted there. --put-back moves all files of one hour
 back to their original paths.`,
-		Example: "  atoll fs trash photos --days 7\n  atoll fs ls photos:/.trash\n  atoll fs trash photos --put-back 2026-12-24-18",
+		Example: "  atoll fs deleted photos --days 7\n  atoll fs ls photos:/.trash\n  atoll fs deleted photos --put-back 2026-12-24-18",
 		Args:    exactArgs(1, "a file system's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := wantFile(args[0] + ":/")

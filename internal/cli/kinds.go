@@ -1,9 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -14,8 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/cli/client"
 )
 
-// kind is what is the same for file systems and databases: they are media like
-// volumes, with the same versions, and have most commands in common with these.
+// kind is a kind of media, as commands name it.
 type kind struct {
 	word    string // in commands and in the API
 	name    string // for people
@@ -24,13 +24,31 @@ type kind struct {
 }
 
 var (
-	kindFS = kind{"fs", "file system", "file systems", "photos"}
-	kindDB = kind{"db", "database", "databases", "todo"}
+	kindAny    = kind{"", "medium", "media", "disk1"}
+	kindVolume = kind{"volume", "volume", "volumes", "disk1"}
+	kindFS     = kind{"fs", "file system", "file systems", "photos"}
+	kindDB     = kind{"db", "database", "databases", "todo"}
 )
+
+// kindOf returns the kind that the API calls word.
+func kindOf(word string) kind {
+	for _, k := range []kind{kindFS, kindDB} {
+		if k.word == word {
+			return k
+		}
+	}
+	return kindVolume
+}
+
+// listed is the kind's word in a request for a listing.
+func (k kind) listed() string { return cmp.Or(k.word, "all") }
 
 // fsCommand is "atoll fs".
 func (a *App) fsCommand() *cobra.Command {
-	return a.withFiles(a.kindCommand(kindFS, a.kindCreate(kindFS, nil)))
+	cmd := a.kindCommand(kindFS, "Create and mount file systems, and work with their files", a.kindCreate(kindFS, nil), a.listingFiles(a.kindList(kindFS)))
+	a.addGroup(cmd, kindFS, "files", "Files:", append(a.mountCommands(), a.fileCat(), a.fileMkdir(), a.fileStats(), a.fileDeleted(),
+		superseded(a.fileDiff(), "atoll changes"), a.fileTrash())...)
+	return cmd
 }
 
 // dbCommand is "atoll db".
@@ -42,59 +60,9 @@ func (a *App) dbCommand() *cobra.Command {
 		}
 	})
 	create.Flags().BoolVar(&split, "split", false, "give each data type its own keyspace, as MiMei's clients expect; by default a key has one type, as in Redis")
-	cmd := a.kindCommand(kindDB, create, a.dbImport(), a.dbExport())
-	cmd.AddCommand(a.dbDiff())
+	cmd := a.kindCommand(kindDB, "Create, import and export Redis databases", create, a.kindList(kindDB))
+	a.addGroup(cmd, kindDB, "data", "Data:", a.dbImport(), a.dbExport(), superseded(a.dbDiff(), "atoll changes"))
 	return cmd
-}
-
-// kindCommand groups the commands for media of a kind. The more special ones come
-// first.
-func (a *App) kindCommand(k kind, special ...*cobra.Command) *cobra.Command {
-	cmd := &cobra.Command{Use: k.word, Short: "Manage " + k.plural, GroupID: "use"}
-	cmd.AddGroup(&cobra.Group{ID: "kind", Title: strings.ToUpper(k.plural[:1]) + k.plural[1:] + ":"}, &cobra.Group{ID: "versions", Title: "Versions:"})
-	add := func(group string, cmds ...*cobra.Command) {
-		for _, c := range cmds {
-			c.GroupID = group
-			if c.ValidArgsFunction == nil && !c.HasSubCommands() {
-				c.ValidArgsFunction = a.completeArgs
-			}
-			cmd.AddCommand(c)
-		}
-	}
-	add("kind", append(special, a.kindList(k))...)
-	common := []*cobra.Command{a.volumeInfo(), a.volumeSet(), a.volumeRename(), a.volumeRemove(), a.volumeCheck()}
-	versions := []*cobra.Command{a.volumeBackup(), a.volumeVersions(), a.volumeRelease(), a.volumeRestore(), a.volumeClone(), a.volumeSchedule()}
-	for _, c := range append(common, versions...) {
-		k.reword(c)
-	}
-	for _, c := range versions {
-		for _, flag := range []string{"freeze", "force"} { // they are for block devices
-			if f := c.Flags().Lookup(flag); f != nil && (f.Usage == freezeUsage || f.Usage == forceUsage) {
-				f.Hidden = true
-			}
-		}
-	}
-	add("kind", common...)
-	add("versions", versions...)
-	return cmd
-}
-
-// mediaCommands are those for media of all kinds.
-func (a *App) mediaCommands() []*cobra.Command {
-	any := kind{"", "medium", "media", "disk1"}
-	cmds := []*cobra.Command{a.volumeInfo(), a.volumeRemove(), a.volumeBackup(), a.volumeVersions(), a.volumeRelease(), a.volumeRestore(), a.volumeClone(), a.volumeSchedule()}
-	for _, c := range cmds {
-		any.reword(c)
-		a.withPaths(any, c)
-		c.Aliases = slices.DeleteFunc(c.Aliases, func(s string) bool { return s == "status" }) // another command's name
-		c.GroupID, c.ValidArgsFunction = "use", a.completeArgs
-	}
-	trash := a.volumeTrash()
-	for _, c := range append(trash.Commands(), trash) {
-		any.reword(c)
-	}
-	trash.GroupID = "use"
-	return append(cmds, trash)
 }
 
 // command is what the kind's commands begin with.
@@ -102,8 +70,20 @@ func (k kind) command() string { return strings.TrimSpace("atoll " + k.word) }
 
 // reword lets the help of a command for volumes speak of the kind.
 func (k kind) reword(c *cobra.Command) {
-	r := strings.NewReplacer(flattenHelp, flattenHelp, "atoll volume", k.command(), "volumes", k.plural, "Volumes", k.plural, "volume", k.name, "disk1", k.example)
+	if k == kindVolume {
+		return
+	}
+	r := strings.NewReplacer("atoll volume", k.command(), "volumes", k.plural, "Volumes", k.plural, "volume", k.name, "disk1", k.example)
 	c.Short, c.Long, c.Example = r.Replace(c.Short), r.Replace(c.Long), r.Replace(c.Example)
+	if check := c.Args; check != nil {
+		c.Args = func(cmd *cobra.Command, args []string) error {
+			err := check(cmd, args)
+			if errors.As(err, new(client.UsageError)) {
+				return client.Usagef("%s", r.Replace(err.Error()))
+			}
+			return err
+		}
+	}
 }
 
 // kindCreate makes a medium of a kind; more sets what is special about it.
@@ -145,7 +125,8 @@ func spaced(s string) string {
 }
 
 func (a *App) kindList(k kind) *cobra.Command {
-	return &cobra.Command{
+	var long bool
+	cmd := &cobra.Command{
 		Use:     "ls",
 		Aliases: []string{"list"},
 		Short:   "List " + k.plural,
@@ -156,16 +137,24 @@ func (a *App) kindList(k kind) *cobra.Command {
 				if err != nil {
 					return err
 				}
+				countIdle(ctx, c, all)
 				return client.ShowList(&a.App, &atollv1.ListVolumesResponse{Volumes: all}, all, func() {
+					headers := []string{"NAME", ">USED", ">VERSIONS", "KEPT", "OWNER", "SERVER", ">AGE"}
+					var parents map[string]string
+					if long {
+						headers, parents = append(headers[:5], "SCHEDULE", "PARENT"), parentNames(all, a.kept(ctx, c, all))
+					}
 					rows := make([][]string, 0, len(all))
 					for _, v := range all {
-						used, versions := "-", "-"
-						if v.Open {
-							used, versions = a.Size(v.GetMappedBytes()), fmt.Sprint(v.GetVersions())
+						used, versions := a.figures(v.MappedBytes, v.Versions)
+						row := []string{v.Name, used, versions, redundancy(v), orDash(v.Owner), orDash(v.Server), client.Ago(v.Created.AsTime())}
+						if long {
+							row = append(row[:5], orDash(v.Schedule), orDash(namedParent(v.Parent, parents)))
 						}
-						rows = append(rows, []string{v.Name, used, versions, redundancy(v), orDash(v.Owner), orDash(v.Server), client.Ago(v.Created.AsTime())})
+						rows = append(rows, row)
 					}
-					a.Table([]string{"NAME", ">USED", ">VERSIONS", "KEPT", "OWNER", "SERVER", ">AGE"}, rows)
+					a.Table(headers, rows)
+					a.hintUnknown(all)
 					if len(rows) == 0 {
 						a.Hint("no %s yet; create one with: atoll %s create %s", k.plural, k.word, k.example)
 					}
@@ -173,4 +162,6 @@ func (a *App) kindList(k kind) *cobra.Command {
 			})
 		},
 	}
+	cmd.Flags().BoolVarP(&long, "long", "l", false, "show schedule and parent")
+	return cmd
 }

@@ -50,6 +50,14 @@ func (f *fakeServer) Media(ctx context.Context, _, _ string, _ int) ([]*atollv1.
 	return f.volumes, nil
 }
 
+func (f *fakeServer) CountMedia(context.Context, *atollv1.CountMediaRequest) (*atollv1.CountMediaResponse, error) {
+	out := &atollv1.CountMediaResponse{}
+	for _, v := range f.volumes {
+		out.Volumes = append(out.Volumes, &atollv1.Volume{Id: v.Id, MappedBytes: new(int64), Versions: new(int32)})
+	}
+	return out, nil
+}
+
 func (f *fakeServer) Volume(_ context.Context, name string, _ bool) (*atollv1.Volume, error) {
 	for _, v := range f.volumes {
 		if v.Name == name {

@@ -15,16 +15,15 @@ import (
 
 func (a *App) quotaCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:     "quota NAME [SIZE|none]",
-		Short:   "Show or set the quota of a volume, file system or database",
-		GroupID: "use",
-		Long: `Show or set the space quota of a volume, file system or database. Usage counts
-its data and its versions once, without replication. Within a few seconds of
-reaching the quota, writes fail as on a full disk; reads and deletes still work.
+		Use:   "quota NAME [SIZE|none]",
+		Short: "Show or set a volume's space quota",
+		Long: `Show or set the space quota of a volume. Usage counts its data and its versions
+once, without replication. Within a few seconds of reaching the quota, writes
+fail as on a full disk; reads and deletes still work.
 
-"atoll user quota" limits everything that a user owns, and "atoll fs quota"
-limits a directory.`,
-		Example: "  atoll quota disk1 20G\n  atoll quota disk1\n  atoll quota disk1 none",
+"atoll user quota" limits everything that a user owns, and "atoll fs quota" with
+a path limits a directory.`,
+		Example: "  atoll volume quota disk1 20G\n  atoll volume quota disk1\n  atoll volume quota disk1 none",
 		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 2 {

@@ -174,7 +174,7 @@ func plural(n int, one, many string) string {
 
 func (a *App) nodeCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "node", Short: "List, add, drain and remove storage nodes", GroupID: "look"}
-	cmd.AddCommand(a.nodeVerbs()...)
+	cmd.AddCommand(append(a.nodeVerbs(), a.nodeInfo())...)
 	cmd.AddCommand(&cobra.Command{
 		Use:     "ls",
 		Aliases: []string{"list"},

@@ -166,8 +166,11 @@ func (a *App) collectEvents(ctx context.Context, c *api.Client, b *bundle) {
 			if err == nil {
 				text.Write(append(line, '\n'))
 			}
-			if in.Msg().Kind == "call" {
-				b.secret("name", in.Msg().Object)
+			if e := in.Msg(); e.MediumKind != "" || e.Kind == "call" && !strings.HasPrefix(e.Object, "node ") {
+				b.secret("name", e.Object, e.Related)
+			}
+			if version := in.Msg().Version; strings.Trim(version, "0123456789") != "" {
+				b.secret("name", version)
 			}
 		}
 		err = in.Err()

@@ -171,7 +171,7 @@ func (a *App) trashRestore() *cobra.Command {
 		Use:               "restore ID|NAME",
 		Aliases:           []string{"undelete"},
 		Short:             "Restore a volume from the trash",
-		Example:           "  atoll volume trash restore disk1\n  atoll volume trash restore 3f9a01c2 --image disk1-old",
+		Example:           "  atoll volume trash restore disk1\n  atoll volume trash restore 3f9a01c2 --as disk1-old",
 		Args:              exactArgs(1, "an id or a name"),
 		ValidArgsFunction: a.completeTrash,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -188,7 +188,9 @@ func (a *App) trashRestore() *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().StringVar(&as, "image", "", "restore under this name")
+	cmd.Flags().StringVar(&as, "as", "", "restore under this name")
+	cmd.Flags().StringVar(&as, "image", "", "same as --as (rbd's spelling)")
+	_ = cmd.Flags().MarkHidden("image") // fails only for a flag that is not there
 	return cmd
 }
 
@@ -209,7 +211,7 @@ func (a *App) trashRemove() *cobra.Command {
 						return err
 					}
 					if !yes {
-						ok, err := a.confirm("permanently delete %s (%s)?", e.Path, a.Size(e.SizeBytes))
+						ok, err := a.confirm("permanently delete %s %s, removed %s?", kindOf(e.Kind).name, e.Path, moment(e.Removed.AsTime()))
 						if err != nil || !ok {
 							return err
 						}
@@ -233,7 +235,7 @@ func (a *App) purge(ctx context.Context, c *api.Client, req *atollv1.PurgeTrashR
 	}
 	return a.Show(r.Msg, func() {
 		if what == "" {
-			what = count(int(r.Msg.Removed), "volume")
+			what = plural(int(r.Msg.Removed), "medium", "media")
 		}
 		room := ""
 		if r.Msg.Bytes > 0 {
@@ -264,7 +266,7 @@ func (a *App) trashPurge() *cobra.Command {
 				req.ExpiredBefore = nil
 			}
 			if (all || before != "") && !yes {
-				ok, err := a.confirm("permanently delete volumes in the trash?")
+				ok, err := a.confirm("permanently delete media in the trash?")
 				if err != nil || !ok {
 					return err
 				}

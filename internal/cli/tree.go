@@ -20,11 +20,21 @@ const KindDir = "dir"
 
 // treeCommands are those of the tree of directories and volumes.
 func (a *App) treeCommands() []*cobra.Command {
-	cmds := []*cobra.Command{a.treeList(), a.treeMake(), a.treeRemove(), a.treeMove(), a.treeOwner()}
+	ls, mkdir, mv := a.treeList(), a.treeMake(), a.treeMove()
+	a.alsoForFiles(ls, func(cmd *cobra.Command, specs []fileSpec) error {
+		return a.listFiles(cmd, specs, flagIsSet(cmd, "recursive"))
+	})
+	a.alsoForFiles(mkdir, func(cmd *cobra.Command, specs []fileSpec) error {
+		return a.makeDirectories(cmd, specs, flagIsSet(cmd, "parents"))
+	})
+	ls.Short, ls.Example = "List media and directories, or files in a file system", ls.Example+"\n  atoll ls photos:/2024"
+	mkdir.Example += "\n  atoll mkdir photos:/2024"
+	cmds := []*cobra.Command{ls, mkdir, a.treeRemove(), mv, a.treeOwner()}
 	for _, c := range cmds {
 		c.GroupID, c.ValidArgsFunction = "use", a.completeArgs
 	}
-	dir := &cobra.Command{Use: "dir", Short: "Create and remove directories", GroupID: "use"}
+	ls.GroupID, mv.GroupID = groupMedia, groupMedia
+	dir := superseded(&cobra.Command{Use: "dir", Short: "Create and remove directories"}, "atoll ls, mkdir and rmdir")
 	list, mk, rm := a.treeList(), a.treeMake(), a.treeRemove()
 	mk.Use, mk.Aliases = "mk PATH...", []string{"create", "mkdir"}
 	rm.Use, rm.Aliases = "rm PATH...", []string{"remove", "rmdir"}
@@ -51,10 +61,11 @@ func (a *App) treeList() *cobra.Command {
 				path = cleanPath(args[0])
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				all, err := ListTree(ctx, c, path, recursive)
+				all, err := listTree(ctx, c, path, recursive, true)
 				if err != nil {
 					return err
 				}
+				countIdleEntries(ctx, c, all)
 				return client.ShowList(&a.App, &atollv1.ListDirectoryResponse{Entries: all}, all, func() { a.printTree(path, recursive, all) })
 			})
 		},
@@ -65,16 +76,21 @@ func (a *App) treeList() *cobra.Command {
 
 // ListTree lists a directory, and with deep those below it.
 func ListTree(ctx context.Context, c *api.Client, path string, deep bool) ([]*atollv1.Entry, error) {
+	return listTree(ctx, c, path, deep, false)
+}
+
+// listTree is ListTree, optionally with the usage of media.
+func listTree(ctx context.Context, c *api.Client, path string, deep, usage bool) ([]*atollv1.Entry, error) {
 	var all []*atollv1.Entry
 	for after := ""; ; {
-		r, err := c.Names.ListDirectory(ctx, connect.NewRequest(&atollv1.ListDirectoryRequest{Path: path, After: after}))
+		r, err := c.Names.ListDirectory(ctx, connect.NewRequest(&atollv1.ListDirectoryRequest{Path: path, After: after, Usage: usage}))
 		if err != nil {
 			return nil, err
 		}
 		for _, e := range r.Msg.Entries {
 			all = append(all, e)
 			if deep && e.Kind == KindDir {
-				below, err := ListTree(ctx, c, e.Path, deep)
+				below, err := listTree(ctx, c, e.Path, deep, usage)
 				if err != nil {
 					return nil, err
 				}
@@ -89,7 +105,7 @@ func ListTree(ctx context.Context, c *api.Client, path string, deep bool) ([]*at
 
 func (a *App) printTree(path string, recursive bool, all []*atollv1.Entry) {
 	if len(all) == 0 {
-		a.Hint("no such file or directory")
+		a.Hint("the directory is empty")
 		return
 	}
 	rows := make([][]string, 0, len(all))
@@ -98,8 +114,9 @@ func (a *App) printTree(path string, recursive bool, all []*atollv1.Entry) {
 		if !recursive {
 			name = strings.TrimPrefix(strings.TrimPrefix(name, path), "/")
 		}
+		used, versions := a.figures(e.MappedBytes, e.Versions)
 		if e.Kind == KindDir {
-			name, size = name+"/", "-"
+			name, size, used, versions = name+"/", "-", "-", "-"
 		}
 		if e.Kind == kindFS.word || e.Kind == kindDB.word { // they grow as needed
 			size = "-"
@@ -111,9 +128,9 @@ func (a *App) printTree(path string, recursive bool, all []*atollv1.Entry) {
 		if owner == "" {
 			owner = "-"
 		}
-		rows = append(rows, []string{e.Kind, owner, size, shortTime(e.Created.AsTime()), use, name})
+		rows = append(rows, []string{e.Kind, owner, size, used, versions, shortTime(e.Created.AsTime()), use, name})
 	}
-	a.Table([]string{"KIND", "OWNER", ">SIZE", "CREATED", "USE", "NAME"}, rows)
+	a.Table([]string{"KIND", "OWNER", ">SIZE", ">USED", ">VERSIONS", "CREATED", "USE", "NAME"}, rows)
 }
 
 func (a *App) treeMake() *cobra.Command {
@@ -174,15 +191,16 @@ func (a *App) eachPath(cmd *cobra.Command, args []string, fn func(ctx context.Co
 func (a *App) treeMove() *cobra.Command {
 	var replace bool
 	cmd := &cobra.Command{
-		Use:     "mv PATH NEW",
-		Short:   "Rename or move a medium or directory",
-		Example: "  atoll mv disk1 archive/disk1",
+		Use:     "mv PATH[@VERSION] NEW",
+		Aliases: []string{"rename"},
+		Short:   "Rename a medium or a version",
+		Example: "  atoll mv disk1 archive/disk1\n  atoll mv disk1@3 before-upgrade",
 		Args:    exactArgs(2, "a path and the new path"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.rename(cmd, cleanPath(args[0]), cleanPath(args[1]), replace)
 		},
 	}
-	cmd.Flags().BoolVar(&replace, "replace", false, "if the new name exists, move that volume to the trash")
+	cmd.Flags().BoolVar(&replace, "replace", false, "if the new name exists, move that medium to the trash")
 	return cmd
 }
 

@@ -16,11 +16,14 @@ import (
 	"github.com/atollstore/atoll/internal/cli/client"
 )
 
+// snapSuccessors are the commands that do what "atoll snap" does.
+const snapSuccessors = "atoll backup, versions, restore, protect, unprotect, mv and rm"
+
 // snapCommand is "atoll snap", the same as "atoll volume snap".
 func (a *App) snapCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "snap", Aliases: []string{"snapshot"}, Short: "Manage versions (snapshots) of volumes", GroupID: "use"}
+	cmd := &cobra.Command{Use: "snap", Aliases: []string{"snapshot"}, Short: "Manage versions (snapshots) of volumes"}
 	a.addSnapVerbs(cmd)
-	return cmd
+	return superseded(cmd, snapSuccessors)
 }
 
 func (a *App) volumeSnap() *cobra.Command {
@@ -61,7 +64,7 @@ memory is not included: flush or freeze its file system first.`,
 	cmd.Flags().StringVar(&req.Name, "name", "", "name of the version")
 	cmd.Flags().StringVarP(&req.Memo, "memo", "m", "", "a remark")
 	cmd.Flags().BoolVar(&freeze, "freeze", false, freezeUsage)
-	cmd.Flags().BoolVar(&req.Protected, "protect", false, "protect the version from deletion until \"snap unprotect\"")
+	cmd.Flags().BoolVar(&req.Protected, "protect", false, "protect the version from deletion until \"atoll unprotect\"")
 	return cmd
 }
 
@@ -81,7 +84,7 @@ func (a *App) snapCreate() *cobra.Command {
 	cmd.Flags().StringVar(&req.Name, "snap", "", "name of the version, instead of NAME@NEW")
 	cmd.Flags().StringVarP(&req.Memo, "memo", "m", "", "a remark")
 	cmd.Flags().BoolVar(&freeze, "freeze", false, freezeUsage)
-	cmd.Flags().BoolVar(&req.Protected, "protect", false, "protect the version from deletion until \"snap unprotect\"")
+	cmd.Flags().BoolVar(&req.Protected, "protect", false, "protect the version from deletion until \"atoll unprotect\"")
 	return cmd
 }
 
@@ -166,7 +169,7 @@ which is the space that deleting it would free.`,
 
 func (a *App) printVersions(name string, r *atollv1.ListVersionsResponse, unique bool) {
 	if len(r.Versions) == 0 {
-		a.Hint("no versions yet; take one with: atoll volume backup %s", name)
+		a.Hint("no versions yet; take one with: atoll backup %s", name)
 		return
 	}
 	headers := []string{">#", "NAME", "TIME", ">SIZE", ">USED"}
@@ -368,7 +371,7 @@ func (a *App) snapRename() *cobra.Command {
 			name := args[1]
 			if vol, version, ok := strings.Cut(volumeName(name), "@"); ok {
 				if name = version; vol != s.Name {
-					return client.Usagef("a version cannot move to another volume; want %s@NEW", s.Name)
+					return client.Usagef("a version cannot move to another medium; want %s@NEW", s.Name)
 				}
 			}
 			return a.updateVersion(cmd, &atollv1.UpdateVersionRequest{Name: s.String(), NewName: &name})
@@ -454,8 +457,8 @@ func (a *App) volumeRestore() *cobra.Command {
 		Short:   "Roll a volume back to a version",
 		Long: `Roll a volume back to a version. This is immediate, whatever its size. The
 current state is first saved as a version, so the rollback can be undone, unless
-you pass --discard. Later versions are kept. Unmount and disconnect clients
-first: their caches would be stale.`,
+you pass --discard. That version does not become NAME@last. Later versions are
+kept. Unmount and disconnect clients first: their caches would be stale.`,
 		Example: "  atoll volume restore disk1@monday\n  atoll volume restore disk1@last --discard",
 		Args:    exactArgs(1, "NAME@VERSION"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -506,7 +509,7 @@ func (a *App) restore(cmd *cobra.Command, s Spec, keep, force bool) error {
 			return a.DidYouMean(ctx, c, s.String(), err)
 		}
 		v, err := (&Image{C: c, Name: s.Name}).Volume(ctx)
-		if err == nil {
+		if err == nil && kindOf(v.Kind) == kindVolume {
 			err = KeepSize(ctx, c, s.Name, v.Properties, ExactSize(r.Msg.Version.Properties, r.Msg.Version.SizeBytes))
 		}
 		if err != nil {
@@ -515,7 +518,7 @@ func (a *App) restore(cmd *cobra.Command, s Spec, keep, force bool) error {
 		return a.Show(r.Msg, func() {
 			fmt.Fprintf(a.Out, "restored %s to version %s of %s\n", s.Name, versionName(r.Msg.Version), moment(r.Msg.Version.Time.AsTime()))
 			if v := r.Msg.Saved; v != nil {
-				a.Hint("undo with: atoll volume restore %s@%s", s.Name, versionName(v))
+				a.Hint("undo with: atoll restore %s@%s", s.Name, versionName(v))
 			}
 		})
 	})

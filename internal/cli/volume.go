@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -16,29 +17,13 @@ import (
 )
 
 func (a *App) volumeCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "volume", Aliases: []string{"vol"}, Short: "Manage block volumes", GroupID: "use"}
-	cmd.AddGroup(&cobra.Group{ID: "vol", Title: "Volumes:"}, &cobra.Group{ID: "versions", Title: "Versions:"},
-		&cobra.Group{ID: "data", Title: "Data:"}, &cobra.Group{ID: "device", Title: "Devices:"})
-	for _, g := range []struct {
-		id   string
-		cmds []*cobra.Command
-	}{
-		{"vol", []*cobra.Command{a.volumeCreate(), a.volumeList(), a.volumeInfo(), a.volumeResize(), a.volumeSet(), a.volumeRename(), a.volumeRemove(),
-			a.volumeTrash(), a.volumeLimits(), a.volumeMeta(), a.volumeCheck(), a.volumeRecover()}},
-		{"versions", []*cobra.Command{a.volumeBackup(), a.volumeVersions(), a.volumeSnap(), a.volumeRelease(), a.volumeRestore(),
-			a.volumeClone(), a.volumeChildren(), a.volumeFlatten(), a.volumeSchedule()}},
-		{"data", []*cobra.Command{a.volumeCopy(), a.volumeUsage(), a.volumeDiff(), a.volumeSparsify(), a.volumeImport(), a.volumeExport(),
-			a.volumeExportDiff(), a.volumeImportDiff(), a.volumeMergeDiff(), a.volumeVerify()}},
-		{"device", []*cobra.Command{a.volumeURL(), a.volumeAttach(), a.volumeDetach(), a.volumeFence(), a.volumeHoldFrozen(), a.volumeBench()}},
-	} {
-		for _, c := range g.cmds {
-			c.GroupID = g.id
-			if !c.HasSubCommands() {
-				c.ValidArgsFunction = a.completeArgs
-			}
-			cmd.AddCommand(c)
-		}
-	}
+	cmd := a.kindCommand(kindVolume, "Create, resize, attach, import and export block volumes", a.volumeCreate(), a.volumeList())
+	cmd.Aliases = []string{"vol"}
+	a.addGroup(cmd, kindVolume, "data", "Images and blocks:", a.volumeResize(), a.volumeCopy(), a.volumeSparsify(), a.volumeImport(), a.volumeExport(),
+		a.volumeExportDiff(), a.volumeImportDiff(), a.volumeMergeDiff(), a.volumeVerify(), a.volumeMeta(), a.volumeRecover(),
+		superseded(a.volumeDiff(), "atoll changes"), superseded(a.volumeTrash(), "atoll trash"), superseded(a.volumeSnap(), snapSuccessors))
+	a.addGroup(cmd, kindVolume, "device", "Devices:", a.volumeURL(), a.volumeAttach(), a.volumeDetach(), a.volumeFence(), a.volumeHoldFrozen(),
+		a.volumeLimits(), a.volumeBench())
 	return cmd
 }
 
@@ -263,7 +248,7 @@ volume is next opened.`,
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if req.Redundancy == "" {
-				return client.Usagef("nothing to set; for example: atoll volume set %s --redundancy ec=4+2", args[0])
+				return client.Usagef("nothing to set; for example: %s %s --redundancy ec=4+2", cmd.CommandPath(), args[0])
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				req.Name = volumeName(args[0])
@@ -275,7 +260,7 @@ volume is next opened.`,
 					return a.JSON(r.Msg)
 				}
 				fmt.Fprintf(a.Out, "%s: %s\n", r.Msg.Name, redundancy(r.Msg))
-				a.Hint("existing data is converted in the background; \"atoll volume info\" shows the progress")
+				a.Hint("existing data is converted in the background; \"atoll info\" shows the progress")
 				return nil
 			})
 		},
@@ -285,25 +270,29 @@ volume is next opened.`,
 }
 
 func (a *App) volumeRemove() *cobra.Command {
-	var dry, yes, now bool
+	var dry, yes, now, versions bool
 	cmd := &cobra.Command{
-		Use:     "rm NAME...",
+		Use:     "rm NAME[@VERSION]...",
 		Aliases: []string{"remove", "delete"},
-		Short:   "Move volumes to the trash, or with --now delete them",
+		Short:   "Move volumes to the trash, or delete versions",
 		Long: `Move volumes and all their versions to the trash, from which "atoll trash
 restore" recovers them until they expire. With --now they are deleted
 permanently and their space is freed in the background; -n shows what would be
-removed. Clones are unaffected.`,
-		Example: "  atoll volume rm disk1\n  atoll volume rm disk1 -n\n  atoll volume rm disk1 --now --yes",
+removed. Clones are unaffected.
+
+NAME@VERSION deletes one version, and --versions all that are not protected.
+Versions do not go to the trash. NAME@last is refused, because a repeated
+command would delete another version.`,
+		Example: "  atoll volume rm disk1\n  atoll volume rm disk1 --now --yes\n  atoll volume rm disk1@monday -n\n  atoll volume rm disk1 --versions --yes",
 		Args:    someArgs("the name of at least one volume"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if versions || slices.ContainsFunc(args, namesVersion) {
+				return a.removeVersions(cmd, args, versions, dry, yes)
+			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				for _, name := range args {
-					if strings.Contains(name, "@") {
-						return client.Usagef("%q is a version; delete it with: atoll snap rm %s", name, name)
-					}
 					if now && !dry && !yes {
-						ok, err := a.confirm("permanently delete volume %s and its data?", name)
+						ok, err := a.confirm("permanently delete %s and its data?", name)
 						if err != nil || !ok {
 							return err
 						}
@@ -322,6 +311,7 @@ removed. Clones are unaffected.`,
 		},
 	}
 	cmd.Flags().BoolVarP(&dry, "dry-run", "n", false, "only show what would be deleted")
+	cmd.Flags().BoolVar(&versions, "versions", false, "delete all unprotected versions, and keep the current state")
 	cmd.Flags().BoolVar(&now, "now", false, "delete permanently, bypassing the trash")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	return cmd
@@ -384,7 +374,7 @@ func (a *App) DidYouMean(ctx context.Context, c *api.Client, what string, err er
 		s.Name = best
 		return api.WithHint(err, fmt.Sprintf("did you mean %q?", s))
 	}
-	return hintOr(err, `"atoll volume ls" lists the volumes`)
+	return hintOr(err, `"atoll ls" lists the media`)
 }
 
 // hintOr adds a hint to an error that has none.
@@ -407,7 +397,7 @@ func didYouMeanVersion(ctx context.Context, c *api.Client, s Spec, err error) er
 	if best := nearest(s.Version, names); s.Version != "" && best != "" && best != s.Version {
 		return api.WithHint(err, fmt.Sprintf("did you mean %q?", s.Name+"@"+best))
 	}
-	return hintOr(err, fmt.Sprintf(`"atoll volume versions %s" lists the versions`, s.Name))
+	return hintOr(err, fmt.Sprintf(`"atoll versions %s" lists the versions`, s.Name))
 }
 
 // nearest returns the name that is at most two letters off, "" if there is none.

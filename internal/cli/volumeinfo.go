@@ -27,10 +27,12 @@ func (a *App) volumeList() *cobra.Command {
 				if err != nil {
 					return err
 				}
+				countIdle(ctx, c, all)
 				return client.ShowList(&a.App, &atollv1.ListVolumesResponse{Volumes: all}, all, func() {
 					kept := a.kept(ctx, c, all)
 					a.printVolumes(all, long, kept)
 					a.hintKept(kept)
+					a.hintUnknown(all)
 				})
 			})
 		},
@@ -73,14 +75,12 @@ func (a *App) keptLine(k *atollv1.KeptMedium) string {
 
 func (a *App) printVolumes(all []*atollv1.Volume, long bool, kept []*atollv1.KeptMedium) {
 	rows := make([][]string, 0, len(all))
+	parents := parentNames(all, kept)
 	for _, v := range all {
-		mapped, versions := "-", "-" // of one that is not open nobody knows without opening it
-		if v.Open {
-			mapped, versions = a.Size(v.GetMappedBytes()), fmt.Sprint(v.GetVersions())
-		}
+		mapped, versions := a.figures(v.MappedBytes, v.Versions)
 		row := []string{v.Name, a.Size(v.SizeBytes), mapped, versions, fmt.Sprint(v.Connections), orDash(v.Server), client.Ago(v.Created.AsTime())}
 		if long {
-			row = []string{v.Name, a.Size(v.SizeBytes), mapped, versions, fmt.Sprint(v.Replicas), orDash(v.Owner), orDash(v.Schedule), orDash(namedParent(v.Parent, all, kept))}
+			row = []string{v.Name, a.Size(v.SizeBytes), mapped, versions, fmt.Sprint(v.Replicas), orDash(v.Owner), orDash(v.Schedule), orDash(namedParent(v.Parent, parents))}
 		}
 		rows = append(rows, row)
 	}
@@ -94,20 +94,32 @@ func (a *App) printVolumes(all []*atollv1.Volume, long bool, kept []*atollv1.Kep
 	}
 }
 
-// namedParent is a parent with its name instead of its id.
-func namedParent(parent string, all []*atollv1.Volume, kept []*atollv1.KeptMedium) string {
-	id, version, at := strings.Cut(parent, "@")
-	for _, v := range all {
-		if at && v.Id == id {
-			return v.Name + "@" + version
-		}
-	}
+// parentNames returns, by id, the names of the media that may be parents. That of a deleted one ends in deletedMark.
+func parentNames(all []*atollv1.Volume, kept []*atollv1.KeptMedium) map[string]string {
+	names := make(map[string]string, len(all))
 	for _, k := range kept {
-		if at && k.Id == id {
-			return k.Name + "@" + version + " (deleted)"
-		}
+		names[k.Id] = k.Name + deletedMark
 	}
-	return parent
+	for _, v := range all {
+		names[v.Id] = v.Name
+	}
+	return names
+}
+
+// deletedMark cannot be part of a name.
+const deletedMark = "@"
+
+// namedParent is a parent with its name instead of its id.
+func namedParent(parent string, names map[string]string) string {
+	id, version, at := strings.Cut(parent, "@")
+	switch name, deleted := strings.CutSuffix(names[id], deletedMark); {
+	case !at || name == "":
+		return parent
+	case deleted:
+		return name + "@" + version + " (deleted)"
+	default:
+		return name + "@" + version
+	}
 }
 
 func orDash(s string) string {
@@ -127,6 +139,12 @@ func (a *App) volumeInfo() *cobra.Command {
 			v, err := a.Volume(cmd, args[0], false)
 			if err != nil {
 				return err
+			}
+			if v.MappedBytes == nil {
+				_ = a.Call(cmd, func(ctx context.Context, c *api.Client) error { // the rest is worth showing without them
+					countIdle(ctx, c, []*atollv1.Volume{v})
+					return nil
+				})
 			}
 			return a.Show(v, func() { a.printVolume(v) })
 		},
@@ -186,6 +204,9 @@ func (a *App) lineIf(key, value string) {
 }
 
 func versionsLine(v *atollv1.Volume) string {
+	if v.Versions == nil && v.Cache != "read-only" {
+		return unknownFigure
+	}
 	if v.GetVersions() == 0 {
 		return ""
 	}
@@ -227,6 +248,8 @@ func (a *App) printState(v *atollv1.Volume) {
 		} else {
 			a.line("state", "idle")
 		}
+		mapped, _ := a.figures(v.MappedBytes, v.Versions)
+		a.line("mapped", "%s", mapped)
 		return
 	}
 	a.line("state", "open, epoch %d, %s", v.Epoch, count(int(v.Connections), "connection"))
@@ -249,7 +272,7 @@ func (a *App) printState(v *atollv1.Volume) {
 
 // asVolume is a version as if it were a volume.
 func asVolume(v *atollv1.Volume, version *atollv1.Version) (*atollv1.Volume, error) {
-	out := &atollv1.Volume{Id: v.Id, Name: v.Name + "@" + versionName(version), SizeBytes: version.SizeBytes, Replicas: v.Replicas, Cache: "read-only",
+	out := &atollv1.Volume{Id: v.Id, Kind: v.Kind, Name: v.Name + "@" + versionName(version), SizeBytes: version.SizeBytes, Replicas: v.Replicas, Cache: "read-only",
 		Created: version.Time, Owner: v.Owner, Description: version.Memo, Properties: version.Properties, MappedBytes: &version.UsedBytes}
 	for _, u := range v.Urls {
 		p, err := exportURL(u, out.Name)

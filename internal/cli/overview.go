@@ -1,0 +1,76 @@
+package cli
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/atollstore/atoll/internal/cli/client"
+)
+
+// addOverview makes the help of root one screen with the commands that everybody needs, and adds the
+// topic "commands" with all of them.
+func addOverview(root *cobra.Command) {
+	full := root.HelpFunc()
+	topic := &cobra.Command{Use: "commands", Short: "All commands and the global flags", Long: "List all commands by topic, and the flags that every command takes."}
+	root.AddCommand(topic)
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		switch cmd {
+		case root:
+			fmt.Fprint(cmd.OutOrStdout(), overview(root))
+		case topic:
+			root.InitDefaultVersionFlag()
+			full(root, args)
+		default:
+			full(cmd, args)
+		}
+	})
+}
+
+// overview is the text of "atoll --help".
+func overview(root *cobra.Command) string {
+	var b strings.Builder
+	list := func(names ...string) {
+		for _, name := range names {
+			if c, _, err := root.Find([]string{name}); err == nil && c != root {
+				fmt.Fprintf(&b, "  %-9s %s\n", name, c.Short)
+			}
+		}
+	}
+	b.WriteString(`Atoll stores block volumes, file systems and Redis databases (together: media)
+on replicated disks, with snapshots (versions) and clones. Try: atoll demo
+
+Usage: atoll COMMAND [NAME[@VERSION]] [flags]
+`)
+	list("server", "status", "volume", "fs", "db")
+	b.WriteString("\nFor a medium of any kind:\n")
+	list("ls", "info", "backup", "versions", "restore", "clone", "rm")
+	b.WriteString(`
+atoll help commands    the rest (cp, mount, trash, node, user, ...) and flags
+atoll COMMAND --help   details and examples
+`)
+	return b.String()
+}
+
+// versionCommand is "atoll version".
+func (a *App) versionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "version",
+		Short: "Print the release of this program",
+		Long:  `Print the release of this program. "atoll status" shows those of the servers.`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return client.Usagef("unexpected argument %q; did you mean %q?", args[0], "atoll versions "+args[0])
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if a.Output != "table" {
+				return a.Plain(map[string]string{"version": cmd.Root().Version})
+			}
+			_, err := fmt.Fprintln(a.Out, "atoll", cmd.Root().Version)
+			return err
+		},
+	}
+}
