@@ -97,7 +97,7 @@ func TestErrors(t *testing.T) {
 		t.Errorf("%d %s", code, err)
 	}
 	code, _, err = run(t, "volume", "info", "something")
-	if code != client.ExitNotFound || !strings.Contains(err, `"atoll ls" lists the media`) {
+	if code != client.ExitNotFound || !strings.Contains(err, `"atoll volume ls" lists the volumes`) {
 		t.Errorf("%d %s", code, err)
 	}
 	for _, format := range []string{"json", "jsonl"} {

@@ -92,7 +92,8 @@ func (k kind) rewordMissing(err error, names []string) error {
 	}
 	for _, name := range names {
 		if err.Error() == fmt.Sprintf("volume %q: %v", name, atoll.ErrNotExist) {
-			return api.WithHint(fmt.Errorf("%s %q: %w", k.name, name, atoll.ErrNotExist), api.Hint(err))
+			hint := strings.Replace(api.Hint(err), kindAny.listHint(), k.listHint(), 1)
+			return api.WithHint(fmt.Errorf("%s %q: %w", k.name, name, atoll.ErrNotExist), hint)
 		}
 	}
 	return err

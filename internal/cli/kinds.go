@@ -68,6 +68,9 @@ func (a *App) dbCommand() *cobra.Command {
 // command is what the kind's commands begin with.
 func (k kind) command() string { return strings.TrimSpace("atoll " + k.word) }
 
+// listHint says how to list the media of the kind.
+func (k kind) listHint() string { return fmt.Sprintf("%q lists the %s", k.command()+" ls", k.plural) }
+
 // reword lets the help of a command for volumes speak of the kind.
 func (k kind) reword(c *cobra.Command) {
 	if k == kindVolume {

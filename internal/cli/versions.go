@@ -518,7 +518,7 @@ func (a *App) restore(cmd *cobra.Command, s Spec, keep, force bool) error {
 		return a.Show(r.Msg, func() {
 			fmt.Fprintf(a.Out, "restored %s to version %s of %s\n", s.Name, versionName(r.Msg.Version), moment(r.Msg.Version.Time.AsTime()))
 			if v := r.Msg.Saved; v != nil {
-				a.Hint("undo with: atoll restore %s@%s", s.Name, versionName(v))
+				a.Hint("undo with: %s %s@%s", cmd.CommandPath(), s.Name, versionName(v))
 			}
 		})
 	})

@@ -374,7 +374,7 @@ func (a *App) DidYouMean(ctx context.Context, c *api.Client, what string, err er
 		s.Name = best
 		return api.WithHint(err, fmt.Sprintf("did you mean %q?", s))
 	}
-	return hintOr(err, `"atoll ls" lists the media`)
+	return hintOr(err, kindAny.listHint())
 }
 
 // hintOr adds a hint to an error that has none.
