@@ -145,7 +145,7 @@ type VolumeInfo struct {
 	Created     time.Time
 	Parent      string // NAME@VERSION that it is a clone of, if it is one
 	Versions    int
-	Last        uint64 // number of the newest version, 0 if there is none
+	Last        uint64 // number of the version "last", 0 if there is none
 	Release     uint64 // number of the released version, 0 if there is none
 	URLs        []string
 	Properties  map[string]string

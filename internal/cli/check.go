@@ -69,9 +69,9 @@ func (a *App) printCheck(name string, full bool, r *atollv1.CheckVolumeResponse)
 	}
 	switch {
 	case len(r.Problems) > 0:
-		return fmt.Errorf("volume %q: %d problems could not be repaired: %w", name, len(r.Problems), atoll.ErrCorrupt)
+		return fmt.Errorf("%q: %d problems could not be repaired: %w", name, len(r.Problems), atoll.ErrCorrupt)
 	case len(r.Unchecked) > 0:
-		return api.WithHint(fmt.Errorf("volume %q: no damage found, but the check is incomplete: %w", name, atoll.ErrUnavailable),
+		return api.WithHint(fmt.Errorf("%q: no damage found, but the check is incomplete: %w", name, atoll.ErrUnavailable),
 			`"atoll node ls" shows which nodes are down; check again when they are back`)
 	}
 	if a.Output == "table" {

@@ -24,7 +24,7 @@ func (a *App) topCommand() *cobra.Command {
 	var rounds int
 	cmd := &cobra.Command{
 		Use:     "top",
-		Short:   "Show live I/O of volumes and nodes, busiest first",
+		Short:   "Show live I/O of media and nodes, busiest first",
 		GroupID: "look",
 		Long: `Show the current I/O of volumes and nodes, busiest volumes first, until Ctrl-C.
 Without a terminal, or with -o jsonl, samples are printed one after another.`,
@@ -181,7 +181,7 @@ func (p *picture) text(lines int) string {
 		ops, bytes = ops+int64(v.Reads+v.Writes), bytes+v.ReadBytes+v.WrittenBytes
 	}
 	out := []string{
-		fmt.Sprintf("%s  %s  %d volumes open  %d nodes  %d op/s  %s/s", p.Time.Local().Format(time.TimeOnly), strings.ToUpper(p.Health), len(p.Volumes), len(p.Nodes), ops, client.FormatSize(bytes)),
+		fmt.Sprintf("%s  %s  %d media open  %d nodes  %d op/s  %s/s", p.Time.Local().Format(time.TimeOnly), strings.ToUpper(p.Health), len(p.Volumes), len(p.Nodes), ops, client.FormatSize(bytes)),
 		"",
 		fmt.Sprintf("%-26s %-12s %8s %8s %9s %9s", "VOLUME", "SERVER", "READ/S", "WRITE/S", "READ B/S", "WRITE B/S"),
 	}
