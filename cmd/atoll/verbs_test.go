@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"net/http/httptest"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -139,6 +140,7 @@ func TestVerbs(t *testing.T) {
 			})
 		}
 		t.Run("files", func(t *testing.T) { checkFileVerbs(shell{t}) })
+		t.Run("as a user", func(t *testing.T) { checkAsUser(shell{t}) })
 		t.Run("superseded", func(t *testing.T) { checkSuperseded(shell{t}) })
 		return 0
 	})
@@ -226,6 +228,8 @@ func checkRepeating(s shell, k testKind) {
 		versions      string // after the second run
 	}{
 		{"restore NAME@last", 0, 0, "v1 v2 - -"},
+		{"snap rm NAME@last", client.ExitUsage, client.ExitUsage, "v1 v2 - -"}, // it may mean the saved state
+		{"protect NAME@last", client.ExitUsage, client.ExitUsage, "v1 v2 - -"},
 		{"rm NAME@last", client.ExitUsage, client.ExitUsage, "v1 v2 - -"},
 		{k.word + " create NAME " + k.size, client.ExitExists, client.ExitExists, "v1 v2 - -"},
 		{"backup NAME@v3", 0, client.ExitExists, "v1 v2 - - v3"},
@@ -271,10 +275,10 @@ func checkOtherKinds(s shell, k testKind, srv *server.Server) {
 		}
 		own := other.word + "-beside-" + k.word
 		s.run("%s create %s %s", other.word, own, other.size)
-		lines := []string{"rm NAME", "rm NAME --now --yes", "rm OWN NAME", "rm NAME@v1", "rm NAME --versions --yes", "mv NAME x", "rename NAME x",
-			"mv OWN NAME --replace", "restore NAME@v1 --discard"}
+		lines := []string{"rm NAME", "rm NAME --now --yes", "rm OWN NAME", "rm NAME@v1", "rm NAME --versions --yes",
+			"mv OWN NAME --replace", "rename NAME OWN --replace", "restore NAME@v1 --discard"}
 		if other.word != "volume" {
-			lines = append(lines, "restore NAME@v1", "set NAME --redundancy replicas=1", "schedule NAME none", "quota NAME 1M", "release NAME", "unprotect NAME@v1")
+			lines = append(lines, "mv NAME x", "restore NAME@v1", "set NAME --redundancy replicas=1", "schedule NAME none", "quota NAME 1M", "release NAME", "unprotect NAME@v1")
 		}
 		for _, line := range lines {
 			line = strings.NewReplacer("NAME", name, "OWN", own).Replace(line)
@@ -283,6 +287,7 @@ func checkOtherKinds(s shell, k testKind, srv *server.Server) {
 			}
 		}
 		s.run("info %s", own)
+		s.prints("none", "%s schedule %s", other.word, name)
 		s.prints("v1", "%s versions %s", other.word, name) // what does no harm works as it always has
 	}
 	s.hasVersions(name, "v1")
@@ -318,7 +323,7 @@ create version v1 of KIND: NAME
 restore KIND to version v1 (previous state saved as version 2): NAME
 protect version v1 of KIND: NAME
 unprotect version v1 of KIND: NAME
-create KIND as a clone of version v1 of NAME: NAME-2
+create KIND as a clone of version 1 of NAME: NAME-2
 delete version v1 of KIND: NAME
 move KIND to the trash: NAME
 restore KIND from the trash: NAME
@@ -367,6 +372,28 @@ func checkFileVerbs(s shell) {
 	s.prints("7 days", "fs trash photos")
 }
 
+// checkAsUser: the check of the kind neither drains a password's pipe nor hides what was refused.
+func checkAsUser(s shell) {
+	if code, _, errOut := s.try("secret\n", "user add alice"); code != 0 {
+		s.Fatal(errOut)
+	}
+	s.run("db create hers --owner alice")
+	r, w, err := os.Pipe()
+	if err != nil {
+		s.Fatal(err)
+	}
+	defer r.Close()
+	if _, err := w.WriteString("secret\n"); err != nil {
+		s.Fatal(err)
+	}
+	w.Close()
+	s.run("db rm hers --user alice --password-file /dev/fd/%d", r.Fd())
+	s.Setenv("ATOLL_PASSWORD", "secret")
+	if text := s.exits(client.ExitDenied, "db rm photos --user alice"); strings.Contains(text, "not a database") {
+		s.Errorf("another user learns the kind: %s", text)
+	}
+}
+
 // checkSuperseded runs hidden commands, and those that earlier releases lacked.
 func checkSuperseded(s shell) {
 	s.create(testKinds[0], "old")
@@ -379,7 +406,8 @@ func checkSuperseded(s shell) {
 	s.run("volume rm older")
 	s.run("volume trash restore older --image oldest")
 	s.prints("first", "volume export oldest -")
-	s.run("volume restore photos@v1") // the release's hint for undoing a restore of any kind
+	s.run("volume rename photos pictures")
+	s.run("volume restore pictures@v1") // the release's hint for undoing a restore of any kind
 
 	if code, _, errOut := s.try("data", "volume import - coded --redundancy replicas=2"); code != 0 {
 		s.Fatal(errOut)

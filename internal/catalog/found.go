@@ -81,6 +81,7 @@ func (c *Catalog) PutFoundHead(ctx context.Context, h Head) error {
 	ctx, done := bound(ctx)
 	defer done()
 	h.Process, h.SoleWriter, h.Keys, h.Rev = atoll.UUID{}, atoll.UUID{}, nil, 0
+	h.Summary = nil
 	for range maxRaces {
 		got, err := c.read(ctx, headKey(h.Medium))
 		if err != nil {

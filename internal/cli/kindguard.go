@@ -20,17 +20,19 @@ type effect int
 const (
 	harmless  effect = iota // it reads them, or adds a version or a clone
 	changes                 // it changes a setting
+	renames                 // it changes a name, and with --replace removes the medium that had it
 	rollsBack               // it replaces the current state, which it saves unless --discard is given
-	removes                 // their names, or their versions, cease to exist
+	removes                 // it removes them, or their versions
 )
 
 // refusesOthers reports whether a kind's verb refuses media of other kinds. The hints and the manual of
 // earlier releases name "atoll volume" commands for all kinds, so those refuse only what loses something.
-func (k kind) refusesOthers(cmd *cobra.Command, e effect) bool {
+func (k kind) refusesOthers(cmd *cobra.Command, args []string, e effect) bool {
 	if k == kindVolume {
-		return e == removes || e == rollsBack && flagIsSet(cmd, "discard")
+		return e == removes || e == renames && flagIsSet(cmd, "replace") || e == rollsBack && flagIsSet(cmd, "discard")
 	}
-	return e != harmless
+	shows := len(args) == 1 && (cmd.Name() == "schedule" || cmd.Name() == "quota")
+	return e != harmless && !shows
 }
 
 // guardKind has a verb check the kind of all media that it names before it acts on any, and call
@@ -48,12 +50,14 @@ func (a *App) guardKind(k kind, v verb) {
 				names = append(names, s.Name)
 			}
 		}
-		if refuse := k.refusesOthers(cmd, v.effect); k != kindAny && (refuse || k != kindVolume) {
-			if err := a.checkKinds(cmd, k, names, refuse); err != nil {
-				return err
+		return a.OneConnection(func() error {
+			if refuse := k.refusesOthers(cmd, args, v.effect); k != kindAny && (refuse || k != kindVolume) {
+				if err := a.checkKinds(cmd, k, names, refuse); err != nil {
+					return err
+				}
 			}
-		}
-		return k.rewordMissing(run(cmd, args), names)
+			return k.rewordMissing(run(cmd, args), names)
+		})
 	}
 }
 
@@ -63,7 +67,9 @@ func (a *App) checkKinds(cmd *cobra.Command, k kind, names []string, refuse bool
 		for _, name := range names {
 			actual, err := lookUpKind(ctx, c, name)
 			switch {
-			case errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid): // the verb reports that
+			case errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) || errors.Is(err, atoll.ErrDenied):
+				// The verb fails likewise, and a refusal is logged as that of the verb.
+			case err != nil && !refuse && !errors.Is(err, context.DeadlineExceeded):
 			case err != nil:
 				return err
 			case actual != k && refuse:
@@ -103,7 +109,7 @@ func (k kind) rewordMissing(err error, names []string) error {
 // name that ends in a colon, so the arguments mean files only if the first one's file system exists.
 func (a *App) alsoForFiles(c *cobra.Command, files func(*cobra.Command, []fileSpec) error) {
 	tree := c.RunE
-	c.RunE = func(cmd *cobra.Command, args []string) error {
+	run := func(cmd *cobra.Command, args []string) error {
 		specs, err := wantFiles(args)
 		if err != nil || len(specs) == 0 {
 			return tree(cmd, args)
@@ -118,8 +124,12 @@ func (a *App) alsoForFiles(c *cobra.Command, files func(*cobra.Command, []fileSp
 		case k == kindFS:
 			return files(cmd, specs)
 		case err == nil || errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid):
+			a.Hint("there is no file system %s; taking %s as a directory of media", name, args[0])
 			return tree(cmd, args)
 		}
 		return err
+	}
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		return a.OneConnection(func() error { return run(cmd, args) })
 	}
 }

@@ -47,8 +47,8 @@ func (a *App) verbs(k kind) []verb {
 	if k != kindAny { // the top level has an mv that takes paths, and a check of many media
 		rename := a.volumeRename()
 		rename.Use = "rename NAME NEW"
-		verbs = append(verbs, verb{a.volumeCheck(), groupMedia, harmless}, verb{a.volumeRename(), groupMedia, removes},
-			verb{superseded(rename, "atoll volume mv"), groupMedia, removes})
+		verbs = append(verbs, verb{a.volumeCheck(), groupMedia, harmless}, verb{a.volumeRename(), groupMedia, renames},
+			verb{superseded(rename, "atoll volume mv"), groupMedia, renames})
 	}
 	for _, v := range verbs {
 		k.reword(v.cmd)

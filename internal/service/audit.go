@@ -113,10 +113,10 @@ func describeCall(c api.Call) (spec, text, related string) {
 		return c.Object, c.What + " into {kind}", ""
 	case *atollv1.CloneVersionRequest:
 		source, _, _ := strings.Cut(q.Source, "@")
-		if q.Source == source || q.Source == source+"@cur" {
-			return q.Name, "create {kind} as a clone of", source
+		if _, number, ok := strings.Cut(response[atollv1.Volume](c).GetParent(), "@"); ok {
+			return q.Name, "create {kind} as a clone of version " + number + " of", source
 		}
-		return q.Name, "create {kind} as a clone of version " + q.Source[len(source)+1:] + " of", source
+		return q.Name, "create {kind} as a clone of", source
 	}
 	spec, text = describeVersionCall(c)
 	return spec, text, ""

@@ -43,7 +43,7 @@ func (f *eventFilter) wants(e catalog.Event) bool {
 // record that form as the object of a version's event.
 func isAbout(e catalog.Event, object string) bool {
 	name, _, _ := strings.Cut(e.Object, "@")
-	return object == e.Object || object == name || object == e.Related || e.Version != "" && object == e.Object+"@"+e.Version
+	return object == e.Object || object == name || "node "+object == e.Object || object == e.Related || e.Version != "" && object == e.Object+"@"+e.Version
 }
 
 // ListEvents implements api.Backend.

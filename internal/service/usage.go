@@ -135,7 +135,7 @@ func (b *Backend) countMedium(ctx context.Context, name string) (*atollv1.Volume
 		return nil, err
 	}
 	v := b.describeAt(glance{}, rec)
-	if b.addHead(v, h); v.MappedBytes == nil && v.ServedBy == "" && b.opts.Gateway {
+	if b.addHead(v, h); v.MappedBytes == nil && v.ServedBy == "" && b.mayOpenToCount() {
 		err = b.volumes.Visiting(ctx, rec, countWait, func(_ context.Context, o *mediaset.Handle) error {
 			addSummary(v, o.Summary())
 			return nil
@@ -145,4 +145,15 @@ func (b *Backend) countMedium(ctx context.Context, name string) (*atollv1.Volume
 		return nil, err
 	}
 	return v, nil
+}
+
+// mayOpenToCount reports whether this server may open a medium only for its figures. On a degraded
+// cluster that could hang, or report an unused medium as down.
+func (b *Backend) mayOpenToCount() bool {
+	for _, n := range b.cat.State().Nodes {
+		if n.State != catalog.NodeRemoved && (!n.Up || n.Report.Silent) {
+			return false
+		}
+	}
+	return b.opts.Gateway && len(b.volumes.MediaProblems()) == 0 && !b.volumes.ShortOfSpace()
 }

@@ -273,7 +273,7 @@ func (b *Backend) updateVersionHere(ctx context.Context, rec catalog.Medium, r *
 		if err := o.Volume.Settled(ctx); err != nil {
 			return err
 		}
-		v, err := mediaset.Resolve(o, spec)
+		v, err := resolveToChange(o, spec)
 		if err != nil {
 			return err
 		}
@@ -293,6 +293,22 @@ func (b *Backend) updateVersionHere(ctx context.Context, rec catalog.Medium, r *
 		return nil, err
 	}
 	return out, nil
+}
+
+// resolveToChange finds a version to delete or update. It refuses "last" while a version that a restore
+// saved is newer: earlier releases took that one, and a program may still mean it.
+func resolveToChange(o *mediaset.Handle, spec medium.VersionSpec) (medium.Version, error) {
+	v, err := mediaset.Resolve(o, spec)
+	if err != nil || !spec.Last {
+		return v, err
+	}
+	for _, newer := range mediaset.Visible(o.State()) {
+		if newer.Number > v.Number && newer.BeforeRestore() {
+			return v, api.WithHint(fmt.Errorf("%s@last is version %d, but a restore has saved the newer version %d: %w", o.Name, v.Number, newer.Number, atoll.ErrInvalid),
+				"name the version by its number")
+		}
+	}
+	return v, nil
 }
 
 // change applies a request to a version.
@@ -337,7 +353,7 @@ func (b *Backend) deleteVersionHere(ctx context.Context, rec catalog.Medium, r *
 	err = b.use(ctx, rec, func(o *mediaset.Handle) error {
 		list := mediaset.Visible(o.State())
 		if !r.All {
-			v, err := mediaset.Resolve(o, spec)
+			v, err := resolveToChange(o, spec)
 			if err != nil {
 				return err
 			}

@@ -24,6 +24,8 @@ type App struct {
 	Out io.Writer
 	Err io.Writer
 
+	shared *sharedClient // see OneConnection
+
 	Server     string
 	TokenFile  string
 	user       string // to act as; empty: root, by the token or the socket
@@ -169,11 +171,11 @@ func (a *App) Call(cmd *cobra.Command, fn func(ctx context.Context, c *api.Clien
 
 // Work runs fn with a client and no deadline, for what takes its time.
 func (a *App) Work(ctx context.Context, fn func(ctx context.Context, c *api.Client) error) error {
-	c, err := a.Dial()
+	c, done, err := a.connect()
 	if err != nil {
 		return err
 	}
-	defer c.Close()
+	defer done()
 	err = fn(ctx, c)
 	switch {
 	case api.Hint(err) != "":
