@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +16,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -24,6 +27,7 @@ import (
 // under test.
 type cluster struct {
 	bin, dir string
+	host     *namespace // nil: loopback
 	port     int
 	args     []string
 	cmd      *exec.Cmd
@@ -37,23 +41,31 @@ func newCluster(ctx context.Context, bin, dir string, args ...string) (*cluster,
 		return nil, err
 	}
 	c := &cluster{bin: bin, dir: dir, port: port, args: args}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make %s: %w", dir, err)
-	}
-	if c.client, err = api.NewClient(c.api(), api.Credential{}, nil); err != nil {
+	if err := c.first(ctx); err != nil {
 		return nil, err
-	}
-	if err := c.start(ctx); err != nil {
-		return nil, errors.Join(err, c.remove())
 	}
 	return c, nil
 }
 
-// freePorts finds a port behind which two more are free as well.
+// first starts the server for the first time, and leaves nothing if that fails.
+func (c *cluster) first(ctx context.Context) (err error) {
+	if err := os.MkdirAll(c.dir, 0o700); err != nil {
+		return fmt.Errorf("make %s: %w", c.dir, err)
+	}
+	if c.client, err = api.NewClient(c.api(), api.Credential{}, nil); err != nil {
+		return err
+	}
+	if err := c.start(ctx); err != nil {
+		return errors.Join(err, c.kill(), c.remove())
+	}
+	return nil
+}
+
+// freePorts finds ten free ports in a row, and returns the first.
 func freePorts() (int, error) {
 	for port := 17600; port < 18600; port += 10 {
 		free := true
-		for i := range 3 {
+		for i := range 10 {
 			l, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(port+i))
 			if err != nil {
 				free = false
@@ -65,19 +77,37 @@ func freePorts() (int, error) {
 			return port, nil
 		}
 	}
-	return 0, errors.New("no three free ports from 17600 on")
+	return 0, errors.New("no ten free ports from 17600 on")
 }
 
 // start runs the server until stop and waits until it answers.
 func (c *cluster) start(ctx context.Context) error {
 	args := append([]string{"server", "--data", c.dir, "--nbd", "none", "--log-level", "error",
-		"--listen", "127.0.0.1:" + strconv.Itoa(c.port)}, c.args...)
-	c.cmd = exec.Command(c.bin, args...)
-	c.cmd.Stderr = os.Stderr
-	if err := c.cmd.Start(); err != nil {
+		"--listen", c.address()}, c.args...)
+	cmd := exec.Command(c.bin, args...)
+	cmd.Stderr = os.Stderr
+	if err := c.host.within(cmd.Start); err != nil {
 		return fmt.Errorf("start %s: %w", c.bin, err)
 	}
-	return await(ctx, fmt.Sprintf("http://127.0.0.1:%d/healthz", c.port))
+	c.cmd = cmd
+	starting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	return retry(starting, time.Minute, func(ctx context.Context) error {
+		var ended unix.Siginfo
+		if unix.Waitid(unix.P_PID, cmd.Process.Pid, &ended, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil) == nil && ended.Signo != 0 {
+			cancel()
+			return fmt.Errorf("%s ended at its start", c.bin)
+		}
+		resp, err := c.client.Get(ctx, "/healthz")
+		if err != nil {
+			return fmt.Errorf("wait for the server: %w", err)
+		}
+		defer resp.Body.Close()
+		if resp.StatusCode != http.StatusOK {
+			return fmt.Errorf("wait for the server: %s", resp.Status)
+		}
+		return nil
+	})
 }
 
 // stop ends the server in order.
@@ -178,4 +208,35 @@ func sleep(ctx context.Context, d time.Duration) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// gauge returns the value of a metric, 0 if there is none of that name.
+func (c *cluster) gauge(ctx context.Context, name string) (float64, error) {
+	resp, err := c.client.Get(ctx, "/metrics")
+	if err != nil {
+		return 0, err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return 0, err
+	}
+	for line := range strings.Lines(string(text)) {
+		if v, ok := strings.CutPrefix(line, name+" "); ok {
+			return strconv.ParseFloat(strings.TrimSpace(v), 64)
+		}
+	}
+	return 0, nil
+}
+
+// cpu returns the processor time that processes have used.
+func cpu(pids ...int) (sum time.Duration) {
+	for _, pid := range pids {
+		var t unix.Timespec
+		// The clock of clock_getcpuclockid(3): unlike /proc, it counts nanoseconds.
+		if unix.ClockGettime(int32(^pid<<3|2), &t) == nil {
+			sum += time.Duration(t.Nano())
+		}
+	}
+	return sum
 }

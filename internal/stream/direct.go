@@ -10,6 +10,10 @@ import (
 // appender takes the writer's turn and lets the core decide; when that sends a
 // batch, and all its nodes are of this process and idle, it carries that out as
 // well. It has no turn while disks work: timers go on, and others may submit.
+//
+// With remote nodes, the appender writes to their connections and leaves the local disk to its
+// committer, so that it can go on without a disk that hangs. Whoever gets an answer gives it to the
+// core, and only the last one wakes the appender.
 
 // aloneRuns is how many batches must have been one lone entry.
 const aloneRuns = 16
@@ -44,7 +48,7 @@ func (w *Writer) carry(e *Entry) bool {
 	}
 	w.queued.Add(1)
 	w.staged.wanted = true
-	w.apply(event{kind: evTick}, e)
+	w.apply(event{kind: evTick}, e, nil)
 	now := w.staged
 	w.staged = staged{}
 	w.leave()
@@ -90,5 +94,24 @@ func (w *Writer) land(f *flight) {
 	for i := range f.pending {
 		w.burst = append(w.burst, &f.appends[i])
 	}
-	w.apply(event{kind: evTick}, nil)
+	w.apply(event{kind: evTick}, nil, nil)
+}
+
+// answerReceiver is a Writer that lets nodes' goroutines take in their answers themselves.
+type answerReceiver Writer
+
+// TryReceive implements wire.Receiver.
+func (r *answerReceiver) TryReceive(a *wire.Append) bool {
+	w := (*Writer)(r)
+	if !w.turn.TryLock() {
+		return false
+	}
+	if w.core.stopped != nil || w.core.room() == 0 { // the writer's goroutine has to hear of new room
+		w.turn.Unlock()
+		return false
+	}
+	w.burst = append(w.burst, a)
+	w.apply(event{kind: evTick}, nil, nil)
+	w.leave()
+	return true
 }
