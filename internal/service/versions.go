@@ -155,7 +155,7 @@ func (b *Backend) awaitReadable(ctx context.Context, recs []catalog.Medium) erro
 // take part, group is what all have in common, and hold keeps the volumes at rest until
 // all are.
 func (b *Backend) createVersions(ctx context.Context, recs []catalog.Medium, r *atollv1.CreateVersionRequest, group string, hold func(context.Context) error) (*atollv1.CreateVersionResponse, error) {
-	defer b.volumes.Timed("backup")()
+	defer b.volumes.Timed(recs[0].Kind, "backup")()
 	props := map[string]string{}
 	for k, v := range r.Properties {
 		props[k] = v
@@ -205,7 +205,7 @@ func (b *Backend) createVersions(ctx context.Context, recs []catalog.Medium, r *
 func (b *Backend) findWithVersions(ctx context.Context, name string, r *atollv1.ListVersionsRequest) (catalog.Medium, error) {
 	if name, version, found := strings.Cut(r.Name, "@"); found {
 		return catalog.Medium{}, api.WithHint(fmt.Errorf("versions of %q: want a volume, not its version %q: %w", r.Name, version, atoll.ErrInvalid),
-			fmt.Sprintf("%q shows all of them", "atoll volume versions "+name))
+			fmt.Sprintf("%q shows all of them", "atoll versions "+name))
 	}
 	return b.volumes.FindAny(ctx, name)
 }
@@ -285,7 +285,7 @@ func (b *Backend) updateVersionHere(ctx context.Context, rec catalog.Medium, r *
 		if err := o.Volume.Settled(ctx); err != nil {
 			return err
 		}
-		v, err := mediaset.Resolve(o, spec)
+		v, err := resolveToChange(o, spec)
 		if err != nil {
 			return err
 		}
@@ -305,6 +305,22 @@ func (b *Backend) updateVersionHere(ctx context.Context, rec catalog.Medium, r *
 		return nil, err
 	}
 	return out, nil
+}
+
+// resolveToChange finds a version to delete or update. It refuses "last" while a version that a restore
+// saved is newer: earlier releases took that one, and a program may still mean it.
+func resolveToChange(o *mediaset.Handle, spec medium.VersionSpec) (medium.Version, error) {
+	v, err := mediaset.Resolve(o, spec)
+	if err != nil || !spec.Last {
+		return v, err
+	}
+	for _, newer := range mediaset.Visible(o.State()) {
+		if newer.Number > v.Number && newer.BeforeRestore() {
+			return v, api.WithHint(fmt.Errorf("%s@last is version %d, but a restore has saved the newer version %d: %w", o.Name, v.Number, newer.Number, atoll.ErrInvalid),
+				"name the version by its number")
+		}
+	}
+	return v, nil
 }
 
 // change applies a request to a version.
@@ -329,7 +345,7 @@ func (b *Backend) findToDeleteVersion(ctx context.Context, _ string, r *atollv1.
 	case err != nil:
 	case spec.IsZero() && strings.Contains(r.Name, "@"):
 		err = api.WithHint(fmt.Errorf("delete %q: that is the volume's current state, not a version: %w", r.Name, atoll.ErrInvalid),
-			fmt.Sprintf("%q shows its versions", "atoll volume versions "+name))
+			fmt.Sprintf("%q shows its versions", "atoll versions "+name))
 	case spec.IsZero() != r.All:
 		err = fmt.Errorf("delete %q: want NAME@VERSION for one version, or NAME for all: %w", r.Name, atoll.ErrInvalid)
 	}
@@ -349,11 +365,11 @@ func (b *Backend) deleteVersionHere(ctx context.Context, rec catalog.Medium, r *
 	err = b.use(ctx, rec, func(o *mediaset.Handle) error {
 		list := mediaset.Visible(o.State())
 		if !r.All {
-			v, err := mediaset.Resolve(o, spec)
+			v, err := resolveToChange(o, spec)
 			if err != nil {
 				return err
 			}
-			list = []medium.Version{v}
+			list, out.Version = []medium.Version{v}, versionMessage(rec, o.State(), v, nil)
 		}
 		return b.deleteVersions(ctx, o, list, r.DryRun, out)
 	})
@@ -427,14 +443,19 @@ func (b *Backend) restoreVersionHere(ctx context.Context, rec catalog.Medium, r 
 	}
 	out := &atollv1.RestoreVersionResponse{}
 	err = b.use(ctx, rec, func(o *mediaset.Handle) error {
-		defer b.volumes.Timed("restore")()
+		defer b.volumes.Timed(rec.Kind, "restore")()
 		v, err := mediaset.Resolve(o, spec)
 		if err != nil {
 			return err
 		}
+		if spec.Last && v.BeforeRestore() {
+			return api.WithHint(fmt.Errorf("%s has only versions that restores saved; name one by its number: %w", mediaset.Called(rec), atoll.ErrInvalid),
+				fmt.Sprintf("%q lists them", "atoll versions "+rec.Name))
+		}
 		return b.volumes.WhileDetached(ctx, o, func() error {
 			if r.Backup {
-				saved, err := o.Backup(ctx, volume.BackupOptions{Memo: "before the restore of " + mediaset.VersionLabel(v), Props: versionProps(rec, nil)})
+				props := versionProps(rec, map[string]string{medium.PropBeforeRestore: "true"})
+				saved, err := o.Backup(ctx, volume.BackupOptions{Memo: "before the restore of " + mediaset.VersionLabel(v), Props: props})
 				if err != nil {
 					return err
 				}

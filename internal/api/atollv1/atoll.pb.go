@@ -3348,9 +3348,12 @@ type Event struct {
 	Kind          string                 `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`   // node, server, move, medium, health, controller, security, call
 	Level         string                 `protobuf:"bytes,4,opt,name=level,proto3" json:"level,omitempty"` // info, warn, error
 	Text          string                 `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
-	Object        string                 `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"` // what it is about, such as "node 3" or a volume's name
-	Actor         string                 `protobuf:"bytes,7,opt,name=actor,proto3" json:"actor,omitempty"`   // who did it, if somebody did
-	Server        string                 `protobuf:"bytes,8,opt,name=server,proto3" json:"server,omitempty"` // that noted it
+	Object        string                 `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`                            // what it is about, such as "node 3" or a volume's name
+	Actor         string                 `protobuf:"bytes,7,opt,name=actor,proto3" json:"actor,omitempty"`                              // who did it, if somebody did
+	Server        string                 `protobuf:"bytes,8,opt,name=server,proto3" json:"server,omitempty"`                            // that noted it
+	MediumKind    string                 `protobuf:"bytes,40,opt,name=medium_kind,json=mediumKind,proto3" json:"medium_kind,omitempty"` // volume, fs or db, if the object is a medium
+	Version       string                 `protobuf:"bytes,41,opt,name=version,proto3" json:"version,omitempty"`                         // of that medium, if it is about one
+	Related       string                 `protobuf:"bytes,42,opt,name=related,proto3" json:"related,omitempty"`                         // a second medium: the source of a clone, the new name of a renamed one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3437,6 +3440,27 @@ func (x *Event) GetActor() string {
 func (x *Event) GetServer() string {
 	if x != nil {
 		return x.Server
+	}
+	return ""
+}
+
+func (x *Event) GetMediumKind() string {
+	if x != nil {
+		return x.MediumKind
+	}
+	return ""
+}
+
+func (x *Event) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *Event) GetRelated() string {
+	if x != nil {
+		return x.Related
 	}
 	return ""
 }
@@ -3911,8 +3935,9 @@ type Volume struct {
 	Owner     string                 `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
 	ServedBy  string                 `protobuf:"bytes,8,opt,name=served_by,json=servedBy,proto3" json:"served_by,omitempty"` // process id, empty when not open
 	Urls      []string               `protobuf:"bytes,9,rep,name=urls,proto3" json:"urls,omitempty"`                         // how to reach it over NBD
-	// Below: only when a server has it open, and answers. Optional fields are
-	// absent otherwise.
+	// Below: from the primary if it is open. An idle medium has mapped_bytes, versions,
+	// last and release as it was closed, unless its primary crashed or was of an older
+	// release: see CountMedia. Optional fields that are not known are absent.
 	Open             bool                   `protobuf:"varint,10,opt,name=open,proto3" json:"open,omitempty"`
 	MappedBytes      *int64                 `protobuf:"varint,11,opt,name=mapped_bytes,json=mappedBytes,proto3,oneof" json:"mapped_bytes,omitempty"` // blocks that hold data
 	LogBytes         *int64                 `protobuf:"varint,12,opt,name=log_bytes,json=logBytes,proto3,oneof" json:"log_bytes,omitempty"`          // in its segments, one replica
@@ -3923,7 +3948,7 @@ type Volume struct {
 	ShortSegments    *int32                 `protobuf:"varint,17,opt,name=short_segments,json=shortSegments,proto3,oneof" json:"short_segments,omitempty"` // with a replica missing or not yet verified
 	Description      string                 `protobuf:"bytes,18,opt,name=description,proto3" json:"description,omitempty"`
 	Versions         *int32                 `protobuf:"varint,19,opt,name=versions,proto3,oneof" json:"versions,omitempty"`
-	Last             *uint64                `protobuf:"varint,20,opt,name=last,proto3,oneof" json:"last,omitempty"`                                                                                // number of the newest version, 0 = none
+	Last             *uint64                `protobuf:"varint,20,opt,name=last,proto3,oneof" json:"last,omitempty"`                                                                                // number of the version NAME@last, 0 = none
 	Release          *uint64                `protobuf:"varint,21,opt,name=release,proto3,oneof" json:"release,omitempty"`                                                                          // number of the released version, 0 = none
 	Parent           string                 `protobuf:"bytes,22,opt,name=parent,proto3" json:"parent,omitempty"`                                                                                   // NAME@VERSION that this is a clone of, or the id of a parent that has no name any more
 	Properties       map[string]string      `protobuf:"bytes,23,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // free; rbd's striping parameters and image-meta are kept here
@@ -4858,6 +4883,94 @@ func (x *ListVolumesRequest) GetKind() string {
 	return ""
 }
 
+type CountMediaRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CountMediaRequest) Reset() {
+	*x = CountMediaRequest{}
+	mi := &file_atoll_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CountMediaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CountMediaRequest) ProtoMessage() {}
+
+func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CountMediaRequest.ProtoReflect.Descriptor instead.
+func (*CountMediaRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{70}
+}
+
+func (x *CountMediaRequest) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+type CountMediaResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Volumes       []*Volume              `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CountMediaResponse) Reset() {
+	*x = CountMediaResponse{}
+	mi := &file_atoll_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CountMediaResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CountMediaResponse) ProtoMessage() {}
+
+func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CountMediaResponse.ProtoReflect.Descriptor instead.
+func (*CountMediaResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{71}
+}
+
+func (x *CountMediaResponse) GetVolumes() []*Volume {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
 type ListVolumesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volumes       []*Volume              `protobuf:"bytes,1,rep,name=volumes,proto3" json:"volumes,omitempty"`
@@ -4868,7 +4981,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4880,7 +4993,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4893,7 +5006,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{70}
+	return file_atoll_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -4920,7 +5033,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4932,7 +5045,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4945,7 +5058,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{71}
+	return file_atoll_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -4973,7 +5086,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4985,7 +5098,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4998,7 +5111,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{72}
+	return file_atoll_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -5033,7 +5146,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5045,7 +5158,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5058,7 +5171,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{73}
+	return file_atoll_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -5093,7 +5206,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5105,7 +5218,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5118,7 +5231,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{74}
+	return file_atoll_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -5153,7 +5266,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5165,7 +5278,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5178,7 +5291,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{75}
+	return file_atoll_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -5217,7 +5330,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5229,7 +5342,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5242,7 +5355,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{76}
+	return file_atoll_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -5320,7 +5433,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5332,7 +5445,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5345,7 +5458,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{77}
+	return file_atoll_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -5487,7 +5600,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5499,7 +5612,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5512,7 +5625,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{78}
+	return file_atoll_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -5559,7 +5672,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5571,7 +5684,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5584,7 +5697,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{79}
+	return file_atoll_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -5604,7 +5717,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5616,7 +5729,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5629,7 +5742,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{80}
+	return file_atoll_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -5654,7 +5767,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5666,7 +5779,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5679,7 +5792,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{81}
+	return file_atoll_proto_rawDescGZIP(), []int{83}
 }
 
 type SettleGroupRequest struct {
@@ -5692,7 +5805,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5704,7 +5817,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5717,7 +5830,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{82}
+	return file_atoll_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -5745,7 +5858,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5757,7 +5870,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5770,7 +5883,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{83}
+	return file_atoll_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -5806,7 +5919,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5818,7 +5931,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5831,7 +5944,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{84}
+	return file_atoll_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -5874,7 +5987,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5886,7 +5999,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5899,7 +6012,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{85}
+	return file_atoll_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -5941,7 +6054,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5953,7 +6066,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5966,7 +6079,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{86}
+	return file_atoll_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -5994,13 +6107,14 @@ type DeleteVersionResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Bytes         int64                  `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Versions      int32                  `protobuf:"varint,2,opt,name=versions,proto3" json:"versions,omitempty"`
+	Version       *Version               `protobuf:"bytes,40,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6012,7 +6126,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6025,7 +6139,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{87}
+	return file_atoll_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -6042,6 +6156,13 @@ func (x *DeleteVersionResponse) GetVersions() int32 {
 	return 0
 }
 
+func (x *DeleteVersionResponse) GetVersion() *Version {
+	if x != nil {
+		return x.Version
+	}
+	return nil
+}
+
 type ReleaseVersionRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -6051,7 +6172,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6063,7 +6184,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6076,7 +6197,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{88}
+	return file_atoll_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -6096,7 +6217,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6108,7 +6229,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6121,7 +6242,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{89}
+	return file_atoll_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -6148,7 +6269,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6160,7 +6281,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6173,7 +6294,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{90}
+	return file_atoll_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -6204,7 +6325,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6216,7 +6337,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6229,7 +6350,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{91}
+	return file_atoll_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -6283,7 +6404,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6295,7 +6416,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6308,7 +6429,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{92}
+	return file_atoll_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -6328,7 +6449,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6340,7 +6461,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6353,7 +6474,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{93}
+	return file_atoll_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -6379,7 +6500,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6391,7 +6512,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6404,7 +6525,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{94}
+	return file_atoll_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -6427,7 +6548,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6439,7 +6560,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6452,7 +6573,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{95}
+	return file_atoll_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Child) GetName() string {
@@ -6495,15 +6616,16 @@ type DiffRequest struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // NAME or NAME@VERSION: the end point
 	From          string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"` // version; empty = the beginning
 	Offset        int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
-	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"` // 0 = to the end
-	Keys          bool                   `protobuf:"varint,5,opt,name=keys,proto3" json:"keys,omitempty"`     // it is a database; from is needed
+	Length        int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`                   // 0 = to the end
+	Keys          bool                   `protobuf:"varint,5,opt,name=keys,proto3" json:"keys,omitempty"`                       // it is a database; from is needed
+	AnyKind       bool                   `protobuf:"varint,40,opt,name=any_kind,json=anyKind,proto3" json:"any_kind,omitempty"` // also compare the blocks that hold a file system or database
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6515,7 +6637,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6528,7 +6650,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{96}
+	return file_atoll_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -6566,6 +6688,13 @@ func (x *DiffRequest) GetKeys() bool {
 	return false
 }
 
+func (x *DiffRequest) GetAnyKind() bool {
+	if x != nil {
+		return x.AnyKind
+	}
+	return false
+}
+
 type DiffResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Extents       []*Extent              `protobuf:"bytes,1,rep,name=extents,proto3" json:"extents,omitempty"`
@@ -6577,7 +6706,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6589,7 +6718,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6602,7 +6731,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{97}
+	return file_atoll_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -6637,7 +6766,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6649,7 +6778,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6662,7 +6791,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{98}
+	return file_atoll_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -6697,7 +6826,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6709,7 +6838,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6722,7 +6851,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{99}
+	return file_atoll_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -6756,7 +6885,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6768,7 +6897,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6781,7 +6910,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{100}
+	return file_atoll_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -6807,7 +6936,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6819,7 +6948,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6832,7 +6961,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{101}
+	return file_atoll_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -6855,7 +6984,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6867,7 +6996,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6880,7 +7009,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{102}
+	return file_atoll_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -6929,7 +7058,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6941,7 +7070,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6954,7 +7083,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{103}
+	return file_atoll_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -6992,7 +7121,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7004,7 +7133,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7017,7 +7146,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -7072,7 +7201,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7084,7 +7213,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7097,7 +7226,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -7122,7 +7251,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7134,7 +7263,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7147,7 +7276,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 type KeepImportRequest struct {
@@ -7160,7 +7289,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7172,7 +7301,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7185,7 +7314,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -7210,7 +7339,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7222,7 +7351,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7235,28 +7364,32 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 type Entry struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // without a leading slash; "" is the root
-	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`     // of a medium 16 hexadecimal digits, of a directory dir:NUMBER
-	ParentId      string                 `protobuf:"bytes,3,opt,name=parent_id,json=parentId,proto3" json:"parent_id,omitempty"`
-	Kind          string                 `protobuf:"bytes,4,opt,name=kind,proto3" json:"kind,omitempty"` // dir, volume, fs, db
-	Owner         string                 `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
-	SizeBytes     int64                  `protobuf:"varint,6,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
-	Created       *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created,proto3" json:"created,omitempty"`
-	InUse         bool                   `protobuf:"varint,8,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // open by a client
-	Properties    map[string]string      `protobuf:"bytes,9,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Number        uint64                 `protobuf:"varint,10,opt,name=number,proto3" json:"number,omitempty"` // small decimal id, as Curve's clients want one
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Path       string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // without a leading slash; "" is the root
+	Id         string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`     // of a medium 16 hexadecimal digits, of a directory dir:NUMBER
+	ParentId   string                 `protobuf:"bytes,3,opt,name=parent_id,json=parentId,proto3" json:"parent_id,omitempty"`
+	Kind       string                 `protobuf:"bytes,4,opt,name=kind,proto3" json:"kind,omitempty"` // dir, volume, fs, db
+	Owner      string                 `protobuf:"bytes,5,opt,name=owner,proto3" json:"owner,omitempty"`
+	SizeBytes  int64                  `protobuf:"varint,6,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // of a volume; 0 for the other kinds
+	Created    *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created,proto3" json:"created,omitempty"`
+	InUse      bool                   `protobuf:"varint,8,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // open by a client
+	Properties map[string]string      `protobuf:"bytes,9,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Number     uint64                 `protobuf:"varint,10,opt,name=number,proto3" json:"number,omitempty"` // small decimal id, as Curve's clients want one
+	// Of a medium in a listing with usage, as in Volume.
+	MappedBytes   *int64 `protobuf:"varint,40,opt,name=mapped_bytes,json=mappedBytes,proto3,oneof" json:"mapped_bytes,omitempty"`
+	Versions      *int32 `protobuf:"varint,41,opt,name=versions,proto3,oneof" json:"versions,omitempty"`
+	Server        string `protobuf:"bytes,42,opt,name=server,proto3" json:"server,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7268,7 +7401,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7281,7 +7414,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Entry) GetPath() string {
@@ -7354,6 +7487,27 @@ func (x *Entry) GetNumber() uint64 {
 	return 0
 }
 
+func (x *Entry) GetMappedBytes() int64 {
+	if x != nil && x.MappedBytes != nil {
+		return *x.MappedBytes
+	}
+	return 0
+}
+
+func (x *Entry) GetVersions() int32 {
+	if x != nil && x.Versions != nil {
+		return *x.Versions
+	}
+	return 0
+}
+
+func (x *Entry) GetServer() string {
+	if x != nil {
+		return x.Server
+	}
+	return ""
+}
+
 type MakeDirectoryRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -7365,7 +7519,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7377,7 +7531,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7390,7 +7544,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -7423,7 +7577,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7435,7 +7589,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7448,7 +7602,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -7466,7 +7620,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7478,7 +7632,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7491,7 +7645,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 type ListDirectoryRequest struct {
@@ -7499,13 +7653,14 @@ type ListDirectoryRequest struct {
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	After         string                 `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
 	Limit         int32                  `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	Usage         bool                   `protobuf:"varint,40,opt,name=usage,proto3" json:"usage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7517,7 +7672,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7530,7 +7685,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -7554,6 +7709,13 @@ func (x *ListDirectoryRequest) GetLimit() int32 {
 	return 0
 }
 
+func (x *ListDirectoryRequest) GetUsage() bool {
+	if x != nil {
+		return x.Usage
+	}
+	return false
+}
+
 type ListDirectoryResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Entries       []*Entry               `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
@@ -7564,7 +7726,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7576,7 +7738,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7589,7 +7751,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -7616,7 +7778,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7628,7 +7790,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7641,7 +7803,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -7670,7 +7832,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7682,7 +7844,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7695,7 +7857,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -7736,7 +7898,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7748,7 +7910,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7761,7 +7923,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -7788,7 +7950,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7800,7 +7962,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7813,7 +7975,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -7845,7 +8007,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7857,7 +8019,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7870,7 +8032,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -7926,7 +8088,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7938,7 +8100,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7951,7 +8113,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -7986,7 +8148,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7998,7 +8160,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8011,7 +8173,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -8045,7 +8207,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8057,7 +8219,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8070,7 +8232,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -8097,7 +8259,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8109,7 +8271,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8122,7 +8284,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -8158,7 +8320,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8170,7 +8332,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8183,7 +8345,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -8274,7 +8436,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8286,7 +8448,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8299,7 +8461,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -8333,7 +8495,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8345,7 +8507,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8358,7 +8520,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -8385,7 +8547,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8397,7 +8559,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8410,7 +8572,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -8439,7 +8601,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8451,7 +8613,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8464,7 +8626,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -8506,7 +8668,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8518,7 +8680,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8531,7 +8693,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -8565,7 +8727,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8577,7 +8739,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8590,7 +8752,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -8622,7 +8784,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8634,7 +8796,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8647,7 +8809,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *User) GetName() string {
@@ -8711,7 +8873,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8723,7 +8885,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8736,7 +8898,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -8775,7 +8937,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8787,7 +8949,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8800,7 +8962,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 type ListUsersResponse struct {
@@ -8812,7 +8974,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8824,7 +8986,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8837,7 +8999,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -8859,7 +9021,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8871,7 +9033,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8884,7 +9046,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -8925,7 +9087,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8937,7 +9099,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8950,7 +9112,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -8977,7 +9139,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8989,7 +9151,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9002,7 +9164,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -9031,7 +9193,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9043,7 +9205,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9056,7 +9218,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -9096,7 +9258,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9108,7 +9270,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9121,7 +9283,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -9139,7 +9301,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9151,7 +9313,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9164,7 +9326,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 type Task struct {
@@ -9186,7 +9348,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9198,7 +9360,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9211,7 +9373,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *Task) GetId() string {
@@ -9300,7 +9462,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9312,7 +9474,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9325,7 +9487,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -9344,7 +9506,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9356,7 +9518,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9369,7 +9531,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -9388,7 +9550,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9400,7 +9562,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9413,7 +9575,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -9432,7 +9594,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9444,7 +9606,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9457,7 +9619,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -9483,7 +9645,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9495,7 +9657,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9508,7 +9670,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *MountRequest) GetName() string {
@@ -9566,7 +9728,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9578,7 +9740,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9591,7 +9753,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{147}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *MountInfo) GetName() string {
@@ -9639,7 +9801,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9651,7 +9813,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9664,7 +9826,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -9689,7 +9851,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9701,7 +9863,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9714,7 +9876,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{151}
 }
 
 type ListMountsRequest struct {
@@ -9725,7 +9887,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9737,7 +9899,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9750,7 +9912,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{152}
 }
 
 type ListMountsResponse struct {
@@ -9762,7 +9924,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9774,7 +9936,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9787,7 +9949,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -9806,7 +9968,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9818,7 +9980,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9831,7 +9993,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -9853,7 +10015,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9865,7 +10027,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9878,7 +10040,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{153}
+	return file_atoll_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -9929,7 +10091,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9941,7 +10103,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9954,7 +10116,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{154}
+	return file_atoll_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -10051,7 +10213,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10063,7 +10225,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10076,7 +10238,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{155}
+	return file_atoll_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -10102,7 +10264,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10114,7 +10276,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10127,7 +10289,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{156}
+	return file_atoll_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -10146,7 +10308,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10158,7 +10320,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10171,7 +10333,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{157}
+	return file_atoll_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -10189,7 +10351,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10201,7 +10363,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10214,7 +10376,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{158}
+	return file_atoll_proto_rawDescGZIP(), []int{160}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -10234,7 +10396,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10246,7 +10408,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10259,7 +10421,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{159}
+	return file_atoll_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -10327,7 +10489,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10339,7 +10501,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10352,7 +10514,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{160}
+	return file_atoll_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -10378,7 +10540,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10390,7 +10552,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10403,7 +10565,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{161}
+	return file_atoll_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -10468,7 +10630,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10480,7 +10642,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10493,7 +10655,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{162}
+	return file_atoll_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -10582,7 +10744,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10594,7 +10756,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10607,7 +10769,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{163}
+	return file_atoll_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -10628,7 +10790,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10640,7 +10802,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10653,7 +10815,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{164}
+	return file_atoll_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -10693,7 +10855,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10705,7 +10867,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10718,7 +10880,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{165}
+	return file_atoll_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *Client) GetProtocol() string {
@@ -10791,7 +10953,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10803,7 +10965,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10816,7 +10978,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{166}
+	return file_atoll_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -10874,7 +11036,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10886,7 +11048,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10899,7 +11061,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{167}
+	return file_atoll_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -10936,7 +11098,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10948,7 +11110,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10961,7 +11123,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *Key) GetKey() []byte {
@@ -11012,7 +11174,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11024,7 +11186,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11037,7 +11199,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -11087,7 +11249,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11099,7 +11261,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11112,7 +11274,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -11159,7 +11321,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11171,7 +11333,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11184,7 +11346,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -11247,7 +11409,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11259,7 +11421,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11272,7 +11434,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -11305,7 +11467,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11317,7 +11479,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11330,7 +11492,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -11348,7 +11510,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11360,7 +11522,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11373,7 +11535,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 type AddNodeResponse struct {
@@ -11386,7 +11548,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11398,7 +11560,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11411,7 +11573,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -11679,7 +11841,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x13RevokeTokenResponse\"\x16\n" +
 	"\x14BackupClusterRequest\"+\n" +
 	"\x15BackupClusterResponse\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\xcb\x01\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\xa0\x02\n" +
 	"\x05Event\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
@@ -11688,7 +11850,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04text\x18\x05 \x01(\tR\x04text\x12\x16\n" +
 	"\x06object\x18\x06 \x01(\tR\x06object\x12\x14\n" +
 	"\x05actor\x18\a \x01(\tR\x05actor\x12\x16\n" +
-	"\x06server\x18\b \x01(\tR\x06server\"\xbe\x01\n" +
+	"\x06server\x18\b \x01(\tR\x06server\x12\x1f\n" +
+	"\vmedium_kind\x18( \x01(\tR\n" +
+	"mediumKind\x12\x18\n" +
+	"\aversion\x18) \x01(\tR\aversion\x12\x18\n" +
+	"\arelated\x18* \x01(\tR\arelated\"\xbe\x01\n" +
 	"\x11ListEventsRequest\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
 	"\x06follow\x18\x02 \x01(\bR\x06follow\x12\x14\n" +
@@ -11855,7 +12021,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\x12ListVolumesRequest\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\tR\x05after\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x05R\x05limit\x12\x12\n" +
-	"\x04kind\x18\x03 \x01(\tR\x04kind\"U\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\")\n" +
+	"\x11CountMediaRequest\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"@\n" +
+	"\x12CountMediaResponse\x12*\n" +
+	"\avolumes\x18\x01 \x03(\v2\x10.atoll.v1.VolumeR\avolumes\"U\n" +
 	"\x13ListVolumesResponse\x12*\n" +
 	"\avolumes\x18\x01 \x03(\v2\x10.atoll.v1.VolumeR\avolumes\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\tR\x04next\":\n" +
@@ -11957,10 +12127,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\x14DeleteVersionRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03all\x18\x02 \x01(\bR\x03all\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"I\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"v\n" +
 	"\x15DeleteVersionResponse\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x1a\n" +
-	"\bversions\x18\x02 \x01(\x05R\bversions\"+\n" +
+	"\bversions\x18\x02 \x01(\x05R\bversions\x12+\n" +
+	"\aversion\x18( \x01(\v2\x11.atoll.v1.VersionR\aversion\"+\n" +
 	"\x15ReleaseVersionRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"C\n" +
 	"\x15RestoreVersionRequest\x12\x12\n" +
@@ -11994,13 +12165,14 @@ const file_atoll_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06parent\x18\x04 \x01(\tR\x06parent\x12\x18\n" +
-	"\atrashed\x18\x05 \x01(\bR\atrashed\"y\n" +
+	"\atrashed\x18\x05 \x01(\bR\atrashed\"\x94\x01\n" +
 	"\vDiffRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x04 \x01(\x03R\x06length\x12\x12\n" +
-	"\x04keys\x18\x05 \x01(\bR\x04keys\"\x82\x01\n" +
+	"\x04keys\x18\x05 \x01(\bR\x04keys\x12\x19\n" +
+	"\bany_kind\x18( \x01(\bR\aanyKind\"\x82\x01\n" +
 	"\fDiffResponse\x12*\n" +
 	"\aextents\x18\x01 \x03(\v2\x10.atoll.v1.ExtentR\aextents\x12\x1d\n" +
 	"\n" +
@@ -12049,7 +12221,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x11KeepImportRequest\x12\x1b\n" +
 	"\timport_id\x18\x01 \x01(\tR\bimportId\x12\x16\n" +
 	"\x06medium\x18\x02 \x01(\tR\x06medium\"\x14\n" +
-	"\x12KeepImportResponse\"\xf6\x02\n" +
+	"\x12KeepImportResponse\"\xf5\x03\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1b\n" +
@@ -12064,21 +12236,27 @@ const file_atoll_proto_rawDesc = "" +
 	"properties\x18\t \x03(\v2\x1f.atoll.v1.Entry.PropertiesEntryR\n" +
 	"properties\x12\x16\n" +
 	"\x06number\x18\n" +
-	" \x01(\x04R\x06number\x1a=\n" +
+	" \x01(\x04R\x06number\x12&\n" +
+	"\fmapped_bytes\x18( \x01(\x03H\x00R\vmappedBytes\x88\x01\x01\x12\x1f\n" +
+	"\bversions\x18) \x01(\x05H\x01R\bversions\x88\x01\x01\x12\x16\n" +
+	"\x06server\x18* \x01(\tR\x06server\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Z\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
+	"\r_mapped_bytesB\v\n" +
+	"\t_versions\"Z\n" +
 	"\x14MakeDirectoryRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x18\n" +
 	"\aparents\x18\x03 \x01(\bR\aparents\",\n" +
 	"\x16RemoveDirectoryRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\"\x19\n" +
-	"\x17RemoveDirectoryResponse\"V\n" +
+	"\x17RemoveDirectoryResponse\"l\n" +
 	"\x14ListDirectoryRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\x05R\x05limit\"V\n" +
+	"\x05limit\x18\x03 \x01(\x05R\x05limit\x12\x14\n" +
+	"\x05usage\x18( \x01(\bR\x05usage\"V\n" +
 	"\x15ListDirectoryResponse\x12)\n" +
 	"\aentries\x18\x01 \x03(\v2\x0f.atoll.v1.EntryR\aentries\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\tR\x04next\"5\n" +
@@ -12411,11 +12589,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\rBackupCluster\x12\x1e.atoll.v1.BackupClusterRequest\x1a\x1f.atoll.v1.BackupClusterResponse0\x01\x12<\n" +
 	"\n" +
 	"ListEvents\x12\x1b.atoll.v1.ListEventsRequest\x1a\x0f.atoll.v1.Event0\x01\x12>\n" +
-	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\x91\x06\n" +
+	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xda\x06\n" +
 	"\rVolumeService\x12?\n" +
 	"\fCreateVolume\x12\x1d.atoll.v1.CreateVolumeRequest\x1a\x10.atoll.v1.Volume\x12J\n" +
 	"\vListVolumes\x12\x1c.atoll.v1.ListVolumesRequest\x1a\x1d.atoll.v1.ListVolumesResponse\x129\n" +
-	"\tGetVolume\x12\x1a.atoll.v1.GetVolumeRequest\x1a\x10.atoll.v1.Volume\x12?\n" +
+	"\tGetVolume\x12\x1a.atoll.v1.GetVolumeRequest\x1a\x10.atoll.v1.Volume\x12G\n" +
+	"\n" +
+	"CountMedia\x12\x1b.atoll.v1.CountMediaRequest\x1a\x1c.atoll.v1.CountMediaResponse\x12?\n" +
 	"\fResizeVolume\x12\x1d.atoll.v1.ResizeVolumeRequest\x1a\x10.atoll.v1.Volume\x12M\n" +
 	"\fDeleteVolume\x12\x1d.atoll.v1.DeleteVolumeRequest\x1a\x1e.atoll.v1.DeleteVolumeResponse\x12J\n" +
 	"\vCheckVolume\x12\x1c.atoll.v1.CheckVolumeRequest\x1a\x1d.atoll.v1.CheckVolumeResponse\x12A\n" +
@@ -12505,7 +12685,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 184)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 186)
 var file_atoll_proto_goTypes = []any{
 	(*ErrorDetail)(nil),               // 0: atoll.v1.ErrorDetail
 	(*GetStatusRequest)(nil),          // 1: atoll.v1.GetStatusRequest
@@ -12577,411 +12757,417 @@ var file_atoll_proto_goTypes = []any{
 	(*RecoverVolumeRequest)(nil),      // 67: atoll.v1.RecoverVolumeRequest
 	(*MoveVolumeRequest)(nil),         // 68: atoll.v1.MoveVolumeRequest
 	(*ListVolumesRequest)(nil),        // 69: atoll.v1.ListVolumesRequest
-	(*ListVolumesResponse)(nil),       // 70: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),          // 71: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),       // 72: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),       // 73: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),      // 74: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),        // 75: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),       // 76: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                   // 77: atoll.v1.Version
-	(*CreateVersionRequest)(nil),      // 78: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),     // 79: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),          // 80: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),         // 81: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),        // 82: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),       // 83: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),      // 84: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),      // 85: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),      // 86: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),     // 87: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),     // 88: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),     // 89: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),    // 90: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),       // 91: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),            // 92: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),       // 93: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),      // 94: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                     // 95: atoll.v1.Child
-	(*DiffRequest)(nil),               // 96: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),              // 97: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                 // 98: atoll.v1.KeyChange
-	(*Extent)(nil),                    // 99: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),        // 100: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),       // 101: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),        // 102: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),       // 103: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),       // 104: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),        // 105: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),       // 106: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),         // 107: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),        // 108: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                     // 109: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),      // 110: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),    // 111: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),   // 112: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),      // 113: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),     // 114: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),           // 115: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),             // 116: atoll.v1.RenameRequest
-	(*ChangeOwnerRequest)(nil),        // 117: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),      // 118: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                    // 119: atoll.v1.Limits
-	(*Limit)(nil),                     // 120: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),           // 121: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                     // 122: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),          // 123: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),                // 124: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),        // 125: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),          // 126: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),         // 127: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),       // 128: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),         // 129: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),        // 130: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                      // 131: atoll.v1.User
-	(*CreateUserRequest)(nil),         // 132: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),          // 133: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),         // 134: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),         // 135: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),       // 136: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),        // 137: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),       // 138: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),         // 139: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),        // 140: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                      // 141: atoll.v1.Task
-	(*ListTasksRequest)(nil),          // 142: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),         // 143: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),            // 144: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),         // 145: atoll.v1.CancelTaskRequest
-	(*MountRequest)(nil),              // 146: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 147: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 148: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 149: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 150: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 151: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 152: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 153: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 154: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 155: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 156: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 157: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 158: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 159: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 160: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 161: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 162: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 163: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 164: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 165: atoll.v1.Client
-	(*ListKeysRequest)(nil),           // 166: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 167: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 168: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 169: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 170: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 171: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 172: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 173: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 174: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 175: atoll.v1.AddNodeResponse
-	nil,                               // 176: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 177: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 178: atoll.v1.Version.PropertiesEntry
-	nil,                               // 179: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 180: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 181: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 182: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 183: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 184: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 185: google.protobuf.Duration
+	(*CountMediaRequest)(nil),         // 70: atoll.v1.CountMediaRequest
+	(*CountMediaResponse)(nil),        // 71: atoll.v1.CountMediaResponse
+	(*ListVolumesResponse)(nil),       // 72: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),          // 73: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),       // 74: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),       // 75: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),      // 76: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),        // 77: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),       // 78: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                   // 79: atoll.v1.Version
+	(*CreateVersionRequest)(nil),      // 80: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),     // 81: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),          // 82: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),         // 83: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),        // 84: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),       // 85: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),      // 86: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),      // 87: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),      // 88: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),     // 89: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),     // 90: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),     // 91: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),    // 92: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),       // 93: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),            // 94: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),       // 95: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),      // 96: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                     // 97: atoll.v1.Child
+	(*DiffRequest)(nil),               // 98: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),              // 99: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                 // 100: atoll.v1.KeyChange
+	(*Extent)(nil),                    // 101: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),        // 102: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),       // 103: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),        // 104: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),       // 105: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),       // 106: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),        // 107: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),       // 108: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),         // 109: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),        // 110: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                     // 111: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),      // 112: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),    // 113: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),   // 114: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),      // 115: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),     // 116: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),           // 117: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),             // 118: atoll.v1.RenameRequest
+	(*ChangeOwnerRequest)(nil),        // 119: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),      // 120: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                    // 121: atoll.v1.Limits
+	(*Limit)(nil),                     // 122: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),           // 123: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                     // 124: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),          // 125: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),                // 126: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),        // 127: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),          // 128: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),         // 129: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),       // 130: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),         // 131: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),        // 132: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                      // 133: atoll.v1.User
+	(*CreateUserRequest)(nil),         // 134: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),          // 135: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),         // 136: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),         // 137: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),       // 138: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),        // 139: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),       // 140: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),         // 141: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),        // 142: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                      // 143: atoll.v1.Task
+	(*ListTasksRequest)(nil),          // 144: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),         // 145: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),            // 146: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),         // 147: atoll.v1.CancelTaskRequest
+	(*MountRequest)(nil),              // 148: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 149: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 150: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 151: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 152: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 153: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 154: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 155: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 156: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 157: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 158: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 159: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 160: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 161: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 162: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 163: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 164: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 165: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 166: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 167: atoll.v1.Client
+	(*ListKeysRequest)(nil),           // 168: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 169: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 170: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 171: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 172: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 173: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 174: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 175: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 176: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 177: atoll.v1.AddNodeResponse
+	nil,                               // 178: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 179: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 180: atoll.v1.Version.PropertiesEntry
+	nil,                               // 181: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 182: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 183: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 184: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 185: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 186: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 187: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	7,   // 0: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	184, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	186, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	4,   // 2: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	5,   // 3: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	6,   // 4: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	3,   // 5: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
-	185, // 6: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	184, // 7: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	184, // 8: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	187, // 6: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	186, // 7: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	186, // 8: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	10,  // 9: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	185, // 10: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	184, // 11: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	187, // 10: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	186, // 11: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	11,  // 12: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	16,  // 13: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	185, // 14: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	187, // 14: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	21,  // 15: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	185, // 16: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	184, // 17: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	187, // 16: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	186, // 17: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	28,  // 18: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	43,  // 19: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	39,  // 20: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	184, // 21: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	184, // 22: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	185, // 23: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	184, // 24: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	184, // 25: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	186, // 21: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	186, // 22: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	187, // 23: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	186, // 24: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	186, // 25: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	47,  // 26: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	184, // 27: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	184, // 28: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	184, // 29: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	184, // 30: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	184, // 31: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	186, // 27: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	186, // 28: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	186, // 29: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	186, // 30: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	186, // 31: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	56,  // 32: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	58,  // 33: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	57,  // 34: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	185, // 35: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	185, // 36: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	184, // 37: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	176, // 38: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	119, // 39: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	184, // 40: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	187, // 35: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	187, // 36: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	186, // 37: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	178, // 38: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	121, // 39: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	186, // 40: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	60,  // 41: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	184, // 42: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	186, // 42: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	60,  // 43: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	60,  // 44: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	177, // 45: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	119, // 46: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	59,  // 47: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	184, // 48: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	184, // 49: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	178, // 50: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	179, // 51: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	77,  // 52: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	78,  // 53: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	77,  // 54: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	77,  // 55: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	77,  // 56: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	180, // 57: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	95,  // 58: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	99,  // 59: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	98,  // 60: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	181, // 61: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	184, // 62: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	182, // 63: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	109, // 64: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	183, // 65: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	120, // 66: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	120, // 67: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	120, // 68: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	120, // 69: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	120, // 70: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	120, // 71: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	119, // 72: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	184, // 73: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	184, // 74: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	184, // 75: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	184, // 76: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	124, // 77: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	184, // 78: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	184, // 79: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	131, // 80: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	185, // 81: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	184, // 82: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	184, // 83: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	184, // 84: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	141, // 85: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	147, // 86: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	185, // 87: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	184, // 88: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	184, // 89: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	185, // 90: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	154, // 91: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	184, // 92: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	155, // 93: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	155, // 94: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	155, // 95: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	155, // 96: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	155, // 97: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	184, // 98: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	3,   // 99: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	162, // 100: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	165, // 101: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	184, // 102: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	168, // 103: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	184, // 104: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	168, // 105: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	171, // 106: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	184, // 107: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	171, // 108: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	185, // 109: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	1,   // 110: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	8,   // 111: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	12,  // 112: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	13,  // 113: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	14,  // 114: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	19,  // 115: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	22,  // 116: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	24,  // 117: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	17,  // 118: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	26,  // 119: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	29,  // 120: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	30,  // 121: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	31,  // 122: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	33,  // 123: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	35,  // 124: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	37,  // 125: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	44,  // 126: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	40,  // 127: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	41,  // 128: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	45,  // 129: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	48,  // 130: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	50,  // 131: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	53,  // 132: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	54,  // 133: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	65,  // 134: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	69,  // 135: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	71,  // 136: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	72,  // 137: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	73,  // 138: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	75,  // 139: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	66,  // 140: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	67,  // 141: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	68,  // 142: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	61,  // 143: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	63,  // 144: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	78,  // 145: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	80,  // 146: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	82,  // 147: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	83,  // 148: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	85,  // 149: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	86,  // 150: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	88,  // 151: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	89,  // 152: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	91,  // 153: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	92,  // 154: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	93,  // 155: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	96,  // 156: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	100, // 157: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	102, // 158: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	104, // 159: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	105, // 160: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	107, // 161: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	110, // 162: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	111, // 163: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	113, // 164: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	115, // 165: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	116, // 166: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	117, // 167: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	118, // 168: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	123, // 169: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	121, // 170: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	125, // 171: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	126, // 172: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	128, // 173: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	129, // 174: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	132, // 175: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	133, // 176: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	135, // 177: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	139, // 178: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	136, // 179: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	137, // 180: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	142, // 181: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	144, // 182: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	145, // 183: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	146, // 184: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	148, // 185: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	150, // 186: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	152, // 187: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	156, // 188: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	158, // 189: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	160, // 190: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	163, // 191: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	166, // 192: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	169, // 193: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	172, // 194: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	174, // 195: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	2,   // 196: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	9,   // 197: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	10,  // 198: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	10,  // 199: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	15,  // 200: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	20,  // 201: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	23,  // 202: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	25,  // 203: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	18,  // 204: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	27,  // 205: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	27,  // 206: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	27,  // 207: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	32,  // 208: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	34,  // 209: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	36,  // 210: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	38,  // 211: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	43,  // 212: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	38,  // 213: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	42,  // 214: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	46,  // 215: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	49,  // 216: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	51,  // 217: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	52,  // 218: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	55,  // 219: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	59,  // 220: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	70,  // 221: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	59,  // 222: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	59,  // 223: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	74,  // 224: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	76,  // 225: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	59,  // 226: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	59,  // 227: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	59,  // 228: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	62,  // 229: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	64,  // 230: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	79,  // 231: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	81,  // 232: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	79,  // 233: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	84,  // 234: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	77,  // 235: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	87,  // 236: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	77,  // 237: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	90,  // 238: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	59,  // 239: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	141, // 240: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	94,  // 241: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	97,  // 242: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	101, // 243: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	103, // 244: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	77,  // 245: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	106, // 246: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	108, // 247: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	109, // 248: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	112, // 249: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	114, // 250: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	109, // 251: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	109, // 252: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	109, // 253: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	109, // 254: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	119, // 255: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	122, // 256: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	124, // 257: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	127, // 258: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	109, // 259: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	130, // 260: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	131, // 261: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	134, // 262: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	131, // 263: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	140, // 264: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	131, // 265: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	138, // 266: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	143, // 267: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	141, // 268: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	141, // 269: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	147, // 270: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	149, // 271: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	151, // 272: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	153, // 273: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	157, // 274: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	159, // 275: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	161, // 276: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	164, // 277: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	167, // 278: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	170, // 279: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	173, // 280: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	175, // 281: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	196, // [196:282] is the sub-list for method output_type
-	110, // [110:196] is the sub-list for method input_type
-	110, // [110:110] is the sub-list for extension type_name
-	110, // [110:110] is the sub-list for extension extendee
-	0,   // [0:110] is the sub-list for field type_name
+	179, // 45: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	121, // 46: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	59,  // 47: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	59,  // 48: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	186, // 49: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	186, // 50: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	180, // 51: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	181, // 52: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	79,  // 53: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	80,  // 54: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	79,  // 55: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	79,  // 56: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	79,  // 57: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	79,  // 58: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	182, // 59: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	97,  // 60: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	101, // 61: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	100, // 62: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	183, // 63: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	186, // 64: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	184, // 65: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	111, // 66: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	185, // 67: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	122, // 68: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	122, // 69: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	122, // 70: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	122, // 71: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	122, // 72: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	122, // 73: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	121, // 74: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	186, // 75: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	186, // 76: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	186, // 77: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	186, // 78: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	126, // 79: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	186, // 80: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	186, // 81: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	133, // 82: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	187, // 83: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	186, // 84: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	186, // 85: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	186, // 86: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	143, // 87: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	149, // 88: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	187, // 89: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	186, // 90: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	186, // 91: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	187, // 92: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	156, // 93: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	186, // 94: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	157, // 95: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	157, // 96: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	157, // 97: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	157, // 98: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	157, // 99: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	186, // 100: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	3,   // 101: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	164, // 102: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	167, // 103: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	186, // 104: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	170, // 105: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	186, // 106: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	170, // 107: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	173, // 108: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	186, // 109: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	173, // 110: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	187, // 111: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	1,   // 112: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	8,   // 113: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	12,  // 114: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	13,  // 115: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	14,  // 116: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	19,  // 117: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	22,  // 118: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	24,  // 119: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	17,  // 120: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	26,  // 121: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	29,  // 122: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	30,  // 123: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	31,  // 124: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	33,  // 125: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	35,  // 126: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	37,  // 127: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	44,  // 128: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	40,  // 129: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	41,  // 130: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	45,  // 131: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	48,  // 132: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	50,  // 133: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	53,  // 134: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	54,  // 135: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	65,  // 136: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	69,  // 137: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	73,  // 138: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	70,  // 139: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	74,  // 140: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	75,  // 141: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	77,  // 142: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	66,  // 143: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	67,  // 144: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	68,  // 145: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	61,  // 146: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	63,  // 147: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	80,  // 148: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	82,  // 149: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	84,  // 150: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	85,  // 151: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	87,  // 152: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	88,  // 153: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	90,  // 154: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	91,  // 155: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	93,  // 156: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	94,  // 157: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	95,  // 158: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	98,  // 159: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	102, // 160: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	104, // 161: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	106, // 162: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	107, // 163: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	109, // 164: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	112, // 165: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	113, // 166: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	115, // 167: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	117, // 168: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	118, // 169: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	119, // 170: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	120, // 171: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	125, // 172: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	123, // 173: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	127, // 174: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	128, // 175: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	130, // 176: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	131, // 177: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	134, // 178: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	135, // 179: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	137, // 180: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	141, // 181: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	138, // 182: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	139, // 183: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	144, // 184: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	146, // 185: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	147, // 186: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	148, // 187: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	150, // 188: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	152, // 189: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	154, // 190: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	158, // 191: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	160, // 192: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	162, // 193: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	165, // 194: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	168, // 195: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	171, // 196: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	174, // 197: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	176, // 198: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	2,   // 199: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	9,   // 200: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	10,  // 201: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	10,  // 202: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	15,  // 203: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	20,  // 204: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	23,  // 205: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	25,  // 206: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	18,  // 207: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	27,  // 208: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	27,  // 209: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	27,  // 210: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	32,  // 211: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	34,  // 212: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	36,  // 213: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	38,  // 214: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	43,  // 215: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	38,  // 216: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	42,  // 217: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	46,  // 218: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	49,  // 219: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	51,  // 220: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	52,  // 221: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	55,  // 222: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	59,  // 223: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	72,  // 224: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	59,  // 225: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	71,  // 226: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	59,  // 227: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	76,  // 228: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	78,  // 229: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	59,  // 230: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	59,  // 231: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	59,  // 232: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	62,  // 233: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	64,  // 234: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	81,  // 235: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	83,  // 236: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	81,  // 237: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	86,  // 238: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	79,  // 239: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	89,  // 240: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	79,  // 241: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	92,  // 242: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	59,  // 243: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	143, // 244: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	96,  // 245: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	99,  // 246: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	103, // 247: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	105, // 248: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	79,  // 249: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	108, // 250: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	110, // 251: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	111, // 252: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	114, // 253: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	116, // 254: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	111, // 255: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	111, // 256: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	111, // 257: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	111, // 258: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	121, // 259: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	124, // 260: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	126, // 261: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	129, // 262: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	111, // 263: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	132, // 264: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	133, // 265: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	136, // 266: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	133, // 267: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	142, // 268: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	133, // 269: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	140, // 270: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	145, // 271: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	143, // 272: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	143, // 273: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	149, // 274: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	151, // 275: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	153, // 276: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	155, // 277: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	159, // 278: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	161, // 279: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	163, // 280: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	166, // 281: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	169, // 282: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	172, // 283: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	175, // 284: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	177, // 285: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	199, // [199:286] is the sub-list for method output_type
+	112, // [112:199] is the sub-list for method input_type
+	112, // [112:112] is the sub-list for extension type_name
+	112, // [112:112] is the sub-list for extension extendee
+	0,   // [0:112] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -12991,16 +13177,17 @@ func file_atoll_proto_init() {
 	}
 	file_atoll_proto_msgTypes[17].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[59].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[85].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[135].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[161].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[87].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[111].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[137].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[163].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   184,
+			NumMessages:   186,
 			NumExtensions: 0,
 			NumServices:   11,
 		},
