@@ -157,6 +157,14 @@ func TestRights(t *testing.T) {
 		{false, false, &atollv1.MountRequest{Name: "disk"}}, // on the server's machine
 		{false, false, &atollv1.UnmountRequest{}},
 		{false, false, &atollv1.ListMountsRequest{}},
+		{true, true, &atollv1.ParseQuantityRequest{}},
+		{true, true, &atollv1.GetHistoryRequest{}},
+		{false, false, &atollv1.GetHistorySamplesRequest{}},
+		{true, true, &atollv1.GetCapacityRequest{}},
+		{true, false, &atollv1.GetMediumHealthRequest{Name: "disk"}},
+		{true, false, &atollv1.ListClientsRequest{Name: "disk"}},
+		{true, false, &atollv1.ListKeysRequest{Name: "disk@1"}},
+		{true, false, &atollv1.GetKeyRequest{Name: "disk@1"}},
 	}
 	seen := map[protoreflect.FullName]bool{"atoll.v1.GetTaskRequest": true, "atoll.v1.CancelTaskRequest": true} // below
 	for _, c := range cases {
