@@ -117,6 +117,9 @@ func consoleKeys(b *browser) {
 	b.fill("Version", "Version 1")
 	b.see("1–50 of 128 keys")
 	find("old")
+	b.open("#medium/" + name)
+	b.click("Actions for "+name+"@1", "Browse keys")
+	b.see("1–50 of 128 keys")
 
 	b.open("#medium/" + name)
 	b.seeIn(".medium-health", "healthy", "if any 2 nodes fail", "Node 3", "Redis")
@@ -196,9 +199,7 @@ func consoleDegraded(b *browser) {
 	b.seeIn(tile, "Not answering")
 	b.until(fmt.Sprintf(`!document.querySelector(%s)`, js(tile+" > .bar")))
 	b.look("degraded-nodes")
-	if os.Getenv("ATOLL_SCREENSHOTS") != "" {
-		lookAtAllPages(b, "degraded")
-	}
+	lookAtAllPages(b, "degraded")
 	b.open("#medium/photos")
 	b.seeIn(".medium-health", "Node")
 	b.seeIn("#health", "The cluster is")

@@ -170,7 +170,7 @@ func consoleAdministration(b *browser) {
 	b.fill("Operations/s", "fast")
 	b.click("Save")
 	b.seeIn("dialog .error", "not a limit")
-	b.fill("Operations/s", "1000:5000:10")
+	b.fill("Operations/s", "1000:5000:1m")
 	b.fill("Bytes written/s", "50M")
 	b.look("limits")
 	b.submit("Save")
@@ -286,7 +286,7 @@ func consoleConnect(b *browser) {
 
 	b.create("fs", "connect files")
 	b.open("#medium/connect%20files")
-	b.seeIn(".cmd", "atoll mount 'connect files'", b.origin()+"/fs/connect%20files:/")
+	b.seeIn(".cmd", "atoll mount 'connect files'", b.origin()+"/fs/connect%20files:/", b.origin()+"/fs/connect%20files/")
 	b.look("filesystem")
 
 	b.create("db", "connect-db")

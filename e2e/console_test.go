@@ -29,8 +29,7 @@ func TestConsole(t *testing.T) {
 	b.run("connect", consoleConnect)
 	b.run("names", consoleOddNames)
 	b.run("algorithms", consoleAlgorithms)
-	// What both may do runs as the user with fewer rights, and in long runs as root, too.
-	for _, user := range []string{plainUser, "root"}[:rounds(1, 2)] {
+	for _, user := range []string{plainUser, "root"} {
 		b.runAs(user, "volume-"+user, consoleVolume)
 		b.runAs(user, "bulk-"+user, consoleBulk)
 		b.runAs(user, "files-"+user, consoleFiles)

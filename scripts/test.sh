@@ -28,7 +28,7 @@ short() {
 # Tests that only "make test-long" runs. Together they take many minutes on two cores.
 long='TestCluster|TestDiffChain|TestDemoFaults|TestDemoCorrupt|TestSwappedAddresses|TestGuestBlockdev|TestHistoryFound'
 long+='|TestThreeControllers|TestLostShardsAreRebuilt|TestDemoAllFull|TestBrokenConnections|TestMountsFollowFileSystem|TestFenceOutlivesRestart'
-long+='|TestImageFormats|TestGuestPowerCut|TestGuestDetectsLies|TestControllersComeAndGo|TestMountOutlivesPrimary'
+long+='|TestGuestPowerCut|TestGuestDetectsLies|TestControllersComeAndGo|TestMountOutlivesPrimary'
 long+='|TestFieldExpiryAcrossReleases|TestKillDuringSwap|TestSwapBesideRelease'
 
 # all runs every package. Flags are passed on.

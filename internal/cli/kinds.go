@@ -95,7 +95,7 @@ func (a *App) kindCreate(k kind, more func(*atollv1.CreateVolumeRequest)) *cobra
 	cmd := &cobra.Command{
 		Use:     "create NAME",
 		Short:   "Create a " + k.name,
-		Example: fmt.Sprintf("  atoll %s create %s\n  atoll %[1]s create archive --redundancy ec=4+2", k.word, k.example),
+		Example: fmt.Sprintf("  atoll %s create %s\n  atoll %[1]s create archive --redundancy ec=2+1", k.word, k.example),
 		Args:    exactArgs(1, "a name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if req.Name = args[0]; more != nil {

@@ -70,7 +70,7 @@ func (a *App) volumeCreate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "create NAME SIZE",
 		Short:   "Create a thin-provisioned volume",
-		Example: "  atoll volume create disk1 10G\n  atoll volume create fast 512M --replicas 2 --cache writethrough\n  atoll volume create cold 1T --redundancy ec=4+2   # needs six nodes",
+		Example: "  atoll volume create disk1 10G\n  atoll volume create fast 512M --replicas 2 --cache writethrough\n  atoll volume create cold 1T --redundancy ec=2+1   # needs six nodes",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 2 && sizeText == "" {
 				sizeText, args = args[1], args[:1]
@@ -244,11 +244,11 @@ nodes; any K shards recover the data. With replicas=N, coded segments are
 converted back to replicas. A higher replica count also applies to existing
 data, in the background; a lower one applies to segments written after the
 volume is next opened.`,
-		Example: "  atoll volume set disk1 --redundancy ec=4+2\n  atoll volume set disk1 --redundancy replicas=3",
+		Example: "  atoll volume set disk1 --redundancy ec=2+1\n  atoll volume set disk1 --redundancy replicas=3",
 		Args:    exactArgs(1, "a volume's name"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if req.Redundancy == "" {
-				return client.Usagef("nothing to set; for example: %s %s --redundancy ec=4+2", cmd.CommandPath(), args[0])
+				return client.Usagef("nothing to set; for example: %s %s --redundancy ec=2+1", cmd.CommandPath(), args[0])
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
 				req.Name = volumeName(args[0])

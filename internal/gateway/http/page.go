@@ -210,7 +210,7 @@ func humanSize(n int64) string {
 		return fmt.Sprintf("%d B", n)
 	}
 	f, unit := float64(n)/1024, 0
-	for f >= 1000 && unit < 4 {
+	for f >= 999.5 && unit < 4 {
 		f, unit = f/1024, unit+1
 	}
 	return fmt.Sprintf("%.3g %ciB", f, "KMGTP"[unit])

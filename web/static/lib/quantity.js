@@ -20,3 +20,11 @@ export async function parseLimit(quantity, text) {
   if (['', 'none', '0'].includes(text.trim())) return '0'
   return (await call('ClusterService/ParseQuantity', { [quantity]: text })).bytes ?? '0'
 }
+
+/**
+ * @param {string} text a duration, such as "1m30s"
+ * @returns {Promise<number>}
+ */
+export async function parseSeconds(text) {
+  return parseFloat((await call('ClusterService/ParseQuantity', { duration: text })).duration ?? '0')
+}

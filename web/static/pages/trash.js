@@ -34,7 +34,7 @@ function restoreOne({ id, path }) {
     fields: [{ name: 'name', label: 'Name', value: path }],
     run: async ({ name }) => {
       const restored = await call('TrashService/RestoreTrash', { id, newPath: name === path ? '' : name.trim() })
-      toast(`Restored ${restored.path}.`, shell('atoll', 'trash', 'restore', path, name !== path && ['--image', restored.path]))
+      toast(`Restored ${restored.path}.`, shell('atoll', 'trash', 'restore', path, name !== path && ['--as', restored.path]))
     },
   })
 }

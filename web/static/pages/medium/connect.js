@@ -37,7 +37,8 @@ function fileSystemSnippets({ name }) {
   return [
     ['Mount', shell('atoll', 'mount', name, '/mnt/' + name.split('/').at(-1), loginFlags())],
     ['Copy files', shell('atoll', 'cp', '-r', '.', name + ':/', loginFlags())],
-    ['HTTP and WebDAV', location.origin + fileURL(name, '')],
+    ['HTTP', location.origin + fileURL(name, '')],
+    ['WebDAV', location.origin + fileURL(name, '').replace(/:\/$/, '/')],
   ]
 }
 

@@ -2,7 +2,7 @@
 import { call, UserError } from '../../lib/api.js'
 import { ask } from '../../lib/dialog.js'
 import { bytes, exactBytes, shell } from '../../lib/format.js'
-import { parseLimit } from '../../lib/quantity.js'
+import { parseLimit, parseSeconds } from '../../lib/quantity.js'
 import { toast } from '../../lib/toast.js'
 
 /** @typedef {import('../../lib/types.js').Limit} Limit */
@@ -51,7 +51,8 @@ async function parse(text, isBytes) {
   }
   if (rest.length > 0) throw bad
   const amount = (/** @type {string} */ part) => isBytes ? parseLimit('rate', part) : whole(part)
-  return { rate: await amount(rate), burst: await amount(burst), burstSeconds: whole(burstSeconds) }
+  const seconds = async (/** @type {string} */ part) => whole(/^(\d*|none)$/.test(part) ? part : String(await parseSeconds(part)))
+  return { rate: await amount(rate), burst: await amount(burst), burstSeconds: await seconds(burstSeconds) }
 }
 
 /** @type {import('./edit.js').Dialog} */
