@@ -160,6 +160,7 @@ func (s *Server) ServeConn(nc net.Conn) {
 	if !s.enter(c) {
 		return
 	}
+	defer s.wg.Done()
 	s.o.Metrics.opened(1)
 	defer s.o.Metrics.opened(-1)
 	defer s.leave(c)
@@ -192,6 +193,7 @@ func (s *Server) enter(c *conn) bool {
 		return false
 	}
 	s.mu.conns[c] = struct{}{}
+	s.wg.Add(1) // before Close can wait, since the connection starts goroutines of s.wg until its end
 	return true
 }
 
