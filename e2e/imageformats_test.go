@@ -95,7 +95,7 @@ func TestBadImageOverwritesNothing(t *testing.T) {
 	for input, want := range map[string]string{
 		"head -c -1 d.img.gz":                    "truncated gzip",
 		"head -c -40000 d.qcow2":                 "truncated qcow2",
-		"cat d.img d.img":                        "too large",
+		"cat d.img d.img":                        "the volume is not larger",
 		"cat disk.rbd":                           "omit --overwrite",
 		"cat disk.diff":                          "atoll volume import-diff - good",
 		`printf 'REDIS0011\377\0\0\0\0\0\0\0\0'`: "atoll db import - good",

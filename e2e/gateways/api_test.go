@@ -53,7 +53,8 @@ func (c apiClient) get(ctx context.Context) (value string, err error) {
 func (c apiClient) close() { c.Close() }
 
 // publicRPCs address no medium, and any user may call them.
-var publicRPCs = []protoreflect.Name{"GetStatus", "ListNodes", "Diagnose", "Join", "ParseQuantity", "ListVolumes", "ListTrash", "ListUsers", "ListTasks"}
+var publicRPCs = []protoreflect.Name{"GetStatus", "ListNodes", "Diagnose", "Join", "ParseQuantity", "ListVolumes", "ListTrash", "ListUsers", "ListTasks",
+	"CountMedia", "GetHistory", "GetCapacity"}
 
 // operations has each RPC of each service, with the medium in every field that can name one.
 func (apiDriver) operations(t *testing.T, at target) (all []operation) {
@@ -72,7 +73,7 @@ func (apiDriver) operations(t *testing.T, at target) (all []operation) {
 			rpc := service.Methods().Get(j)
 			request := map[protoreflect.Name]any{}
 			for name, value := range fields {
-				if rpc.Input().Fields().ByName(name) != nil {
+				if field := rpc.Input().Fields().ByName(name); field != nil && field.Kind() == protoreflect.StringKind {
 					request[name] = value
 				}
 			}
