@@ -21,7 +21,7 @@ const (
 	functionBytes = int(unsafe.Sizeof(function{}))
 	threadBytes   = int(unsafe.Sizeof(thread{}))
 	frameBytes    = int(unsafe.Sizeof(frame{}))
-	stringBytes   = int(unsafe.Sizeof(str{})) + 8 // with the rounding of the text
+	stringBytes   = int(unsafe.Sizeof(str{})) + 16 // with the rounding of the text
 	pointerBytes  = 8
 
 	// measureAfter is the least that is allocated between two measurements.
@@ -172,7 +172,18 @@ func (s *State) String(text string) Value {
 // Bytes returns a copy of bytes as a string value.
 func (s *State) Bytes(p []byte) Value {
 	s.charge(stringBytes + len(p))
-	return Value{ref: &str{text: string(p)}}
+	if len(p) == 0 || len(p) > len(shortStr{}.bytes) {
+		return Value{ref: &str{text: string(p)}}
+	}
+	o := new(shortStr)
+	o.text = unsafe.String(&o.bytes[0], copy(o.bytes[:], p))
+	return Value{ref: &o.str}
+}
+
+// shortStr is a string and its text in one allocation.
+type shortStr struct {
+	str
+	bytes [16]byte
 }
 
 // buffer builds a string within the memory limit.

@@ -252,7 +252,17 @@ func (s *State) iterate(control, variables int) bool {
 
 func (s *State) newClosure(p *prototype, maker *function, registers []Value) Value {
 	s.charge(functionBytes + len(p.captures)*pointerBytes)
-	fn := &function{object: s.newObject(), proto: p, cells: make([]*cell, len(p.captures))}
+	var fn *function
+	if n := len(p.captures); n > 0 && n <= 2 { // most closures, which so take one allocation
+		o := new(struct {
+			function
+			few [2]*cell
+		})
+		fn, o.cells = &o.function, o.few[:n]
+	} else {
+		fn = &function{cells: make([]*cell, n)}
+	}
+	fn.object, fn.proto = s.newObject(), p
 	for i, c := range p.captures {
 		if c.inRegister {
 			fn.cells[i] = registers[c.index].ref.(*cell)

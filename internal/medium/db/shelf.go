@@ -99,7 +99,10 @@ func (s *shelf) get(key []byte) (val []byte, ok bool) {
 }
 
 // put says what Pebble has under a key from now on; nil is no record.
-func (s *shelf) put(key, val []byte) {
+func (s *shelf) put(key, val []byte) { s.update(key, val, true) }
+
+// update is put; without add, the record takes no new place.
+func (s *shelf) update(key, val []byte, add bool) {
 	h := s.hash(key)
 	slot, r := s.find(key, h)
 	n := len(val)
@@ -121,7 +124,7 @@ func (s *shelf) put(key, val []byte) {
 		*slot = 0
 	}
 	size := 4 + len(key) + len(val)
-	if size > shelfRecord {
+	if size > shelfRecord || !add {
 		return
 	}
 	if len(s.chunks) == 0 || s.used+size > shelfChunk {

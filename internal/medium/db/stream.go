@@ -115,11 +115,18 @@ func (s *Entries) Add(id StreamID, fields [][]byte) {
 	for _, f := range fields {
 		val = append(binary.AppendUvarint(val, uint64(len(f))), f...)
 	}
-	s.tx.put(s.tx.blind(s.key(id)), val)
+	s.tx.put(s.blind(id), val)
 	w.count++
 	w.stream.Added++
 	w.stream.Last = id
 	s.tx.changed(s.r, 't', "xadd")
+}
+
+// blind returns the rec of an entry that will be written whatever it was.
+func (s *Entries) blind(id StreamID) *rec {
+	r := s.tx.blind(s.key(id))
+	r.walked = true
+	return r
 }
 
 func (s *Entries) key(id StreamID) []byte {
@@ -224,7 +231,7 @@ func (s *Entries) Trim(t Trim) int64 {
 		return int64(len(gone)) < n
 	})
 	for _, id := range gone {
-		s.tx.del(s.tx.blind(s.key(id)))
+		s.tx.del(s.blind(id))
 	}
 	w.count -= int64(len(gone))
 	s.tx.changed(s.r, 't', "xtrim")

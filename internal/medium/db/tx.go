@@ -78,6 +78,8 @@ type rec struct {
 	dirty bool
 	// unpacked says that it was moved out of a packed row, and nobody has asked for it since.
 	unpacked bool
+	// walked says that it is mostly read by walks, so it is not worth a place on the shelf.
+	walked bool
 	// saved is the last undo.unit that has saved it, or changed it first.
 	saved uint32
 	// stored is the length of what Pebble has under the key; 0 if nothing, or unknown.
@@ -572,18 +574,18 @@ func (tx *Tx) write(b *pebble.Batch, r *rec) {
 			op = b.DeleteDeferred(len(r.key))
 		}
 		copy(op.Key, r.key)
-		tx.finish(op, nil)
+		tx.finish(op, nil, r.walked)
 		return
 	}
 	op := b.SetDeferred(len(r.key), len(val))
 	copy(op.Key, r.key)
 	copy(op.Value, val)
-	tx.finish(op, val)
+	tx.finish(op, val, r.walked)
 }
 
-func (tx *Tx) finish(op *pebble.DeferredBatchOp, val []byte) {
+func (tx *Tx) finish(op *pebble.DeferredBatchOp, val []byte, walked bool) {
 	if p := op.Key[0]; p == prefixRow || p == prefixElement || p == prefixNoted { // others are never read alone
-		tx.shelf.put(op.Key, val)
+		tx.shelf.update(op.Key, val, !walked)
 		if tx.writes != nil {
 			tx.writes.note(tx.shelf.hash(op.Key))
 		}
