@@ -180,7 +180,7 @@ func consoleAdministration(b *browser) {
 	b.submit("Save")
 	b.seeIn(".facts", "Owner "+plainUser)
 	m := b.medium(name)
-	if got := fmt.Sprint(m.QuotaBytes, m.Limits); got != "5000000000map[iops:{1000 5000 10} writeBytes:{52428800  }]" {
+	if got := fmt.Sprint(m.QuotaBytes, m.Limits); got != "5000000000map[iops:{1000 5000 60} writeBytes:{52428800  }]" {
 		b.t.Errorf("quota and limits: %s", got)
 	}
 
