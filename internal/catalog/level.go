@@ -19,13 +19,21 @@ import (
 //	2  file systems of format 2, long strings of databases in pieces
 //	3  hash fields that expire: databases of format 5
 //	4  packed hashes and sets: databases of format 6
-const Level = 4
+//	5  encrypted media; mirrors
+const Level = 5
 
 // LevelFieldExpiry is the level from which hash fields can expire.
 const LevelFieldExpiry = 3
 
 // LevelPacked is the level from which small hashes and sets are packed.
 const LevelPacked = 4
+
+// LevelEncryption is the level from which media can be encrypted.
+const LevelEncryption = 5
+
+// LevelMirrors is the level from which a medium can be a mirror, which older servers
+// would let clients change.
+const LevelMirrors = 5
 
 // LevelFor returns the level that the cluster can have now: the newest that every server
 // that runs knows, if none can be away, else what it has. Nodes that are down, of servers
