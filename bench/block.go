@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
@@ -87,6 +88,8 @@ func (r *comparison) blockTargets() []target {
 		target{name: "bare-new", start: r.startBareNew, space: r.size,
 			takes: func(row workload) bool { return row.newSpace }},
 		target{name: "qemu-nbd", start: r.startQemu, takes: filled},
+		target{name: "nbd-null", start: r.startNull,
+			takes: func(row workload) bool { return row.pattern == "randread" }},
 		target{name: "ceph", start: r.startCeph, space: 3 * cephDiskSize(r.size*int64(len(r.volumes()))), takes: filled})
 }
 
@@ -121,7 +124,21 @@ func (r *comparison) startQemu(ctx context.Context) (measureFunc, error) {
 		return nil, err
 	}
 	socket := filepath.Join(r.dir, "qemu.sock")
-	cmd := exec.Command("qemu-nbd", "--cache=directsync", "--aio=native", "--format=raw", "--persistent", "--socket="+socket, path)
+	return r.startNBDServer(ctx, socket,
+		exec.Command("qemu-nbd", "--cache=directsync", "--aio=native", "--format=raw", "--persistent", "--socket="+socket, path))
+}
+
+// startNull answers reads without a disk, which shows what fio and the socket cost by themselves.
+func (r *comparison) startNull(ctx context.Context) (measureFunc, error) {
+	if err := installed("nbdkit"); err != nil {
+		return nil, err
+	}
+	socket := filepath.Join(r.dir, "null.sock")
+	return r.startNBDServer(ctx, socket, exec.Command("nbdkit", "--foreground", "--unix", socket, "null", fmt.Sprint(r.size)))
+}
+
+// startNBDServer runs cmd and waits until it listens on socket.
+func (r *comparison) startNBDServer(ctx context.Context, socket string, cmd *exec.Cmd) (measureFunc, error) {
 	pid, err := r.daemon(cmd)
 	if err != nil {
 		return nil, err
