@@ -23,6 +23,7 @@ var formats = []struct{ title, file string }{
 	{"Disks: progress of the scrub", "internal/node/scrub.go"},
 	{"Media: manifest, notes", "internal/medium/format.go"},
 	{"Media: coded segments", "internal/medium/encode.go"},
+	{"Media: encryption", "internal/crypt/format.go"},
 	{"Volumes: the map", "internal/medium/volume/format.go"},
 	{"Pebble's files in a volume", "internal/medium/pebblefs/format.go"},
 	{"File systems: the index", "internal/medium/fs/format.go"},

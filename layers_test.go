@@ -23,6 +23,7 @@ var layers = map[string]int{
 	"internal/textfile": 1,
 
 	"internal/budget": 2,
+	"internal/crypt":  2,
 	"internal/kv":     2,
 	"internal/lua":    2,
 	"internal/pki":    2,

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/atollstore/atoll/internal/crypt"
 )
 
 // Cluster is some servers, and the host of their clients.
@@ -18,6 +20,7 @@ type Cluster struct {
 	Servers []*Server
 	Clients *Host
 	keys    *keys
+	keyFile string // of encryption at rest, if it is on
 	log     *slog.Logger
 }
 
@@ -34,6 +37,13 @@ func NewCluster(ctx context.Context, w *World, o Options) (*Cluster, error) {
 	var err error
 	if c.keys, err = newKeys(w.path("keys")); err != nil {
 		return nil, err
+	}
+	if os.Getenv("CHAOS_ENCRYPTED") != "" {
+		line, _ := crypt.GenerateKey()
+		c.keyFile = w.path("cluster.key")
+		if err := os.WriteFile(c.keyFile, []byte(line), 0o600); err != nil {
+			return nil, err
+		}
 	}
 	for i := range o.Servers {
 		if err := c.join(ctx, fmt.Sprintf("s%d", i+1), i < o.Controllers); err != nil {
@@ -76,6 +86,9 @@ func (c *Cluster) join(ctx context.Context, name string, controller bool) error 
 	s.args = []string{"server", "--data", filepath.Join(s.dir, "d"), "--disk", s.Disk, "--roles", roles, "--host", name,
 		"--listen", s.API(), "--nbd", h.Addr + ":" + nbdPort, "--spare", "0", "--memory", "256M", "--log-level", logLevel()}
 	s.args = append(s.args, c.keys.serverFlags()...)
+	if c.keyFile != "" {
+		s.args = append(s.args, "--key-file", c.keyFile)
+	}
 	if len(c.Servers) > 0 {
 		first := c.Servers[0]
 		token, err := first.Atoll(ctx, "token", "create", "-q")

@@ -35,6 +35,7 @@ type Client struct {
 	Tasks    atollv1connect.TaskServiceClient
 	Mounts   atollv1connect.MountServiceClient
 	Insight  atollv1connect.InsightServiceClient
+	Keys     atollv1connect.EncryptionServiceClient
 	Demo     atollv1connect.DemoServiceClient
 	http     *http.Client
 	base     string
@@ -119,6 +120,7 @@ func NewClient(addr string, cred Credential, tlsConf *tls.Config) (*Client, erro
 		Users:    atollv1connect.NewUserServiceClient(hc, base, opts...),
 		Tasks:    atollv1connect.NewTaskServiceClient(hc, base, opts...),
 		Mounts:   atollv1connect.NewMountServiceClient(hc, base, opts...),
+		Keys:     atollv1connect.NewEncryptionServiceClient(hc, base, opts...),
 		Insight:  atollv1connect.NewInsightServiceClient(hc, base, opts...),
 		Demo:     atollv1connect.NewDemoServiceClient(hc, base, opts...),
 		http:     hc, base: base, cred: cred, unix: unix, tls: tlsConf, opts: opts, invoked: new(sync.Map),

@@ -55,6 +55,7 @@ type Backend interface {
 	Tasks
 	FileMounts
 	Insight
+	Encryption
 	Rights
 
 	// Healthy returns nil when the server can serve.
@@ -186,6 +187,7 @@ func serveCalls(mux *http.ServeMux, o Options) {
 	mux.Handle(atollv1connect.NewTaskServiceHandler(taskService{b}, opts...))
 	mux.Handle(atollv1connect.NewMountServiceHandler(mountService{b}, opts...))
 	mux.Handle(atollv1connect.NewInsightServiceHandler(insightService{b}, opts...))
+	mux.Handle(atollv1connect.NewEncryptionServiceHandler(encryptionService{b}, opts...))
 	if o.Demo != nil {
 		mux.Handle(atollv1connect.NewDemoServiceHandler(demoService{o.Demo}, opts...))
 	}

@@ -612,7 +612,7 @@ func TestNewer(t *testing.T) {
 	m := kv.NewMemory(kv.MemoryOptions{})
 	defer m.Close()
 	kv := m.Client("a")
-	mustTxn(t, kv, Txn{Then: []Op{{Key: keyCluster, Value: []byte(`{"v":3,"d":{}}`)}}})
+	mustTxn(t, kv, Txn{Then: []Op{{Key: keyCluster, Value: []byte(`{"v":4,"d":{}}`)}}})
 	_, err := Open(testContext(t), kv, nil)
 	wantErr(t, err, atoll.ErrVersion)
 }

@@ -22,6 +22,7 @@ import (
 //	/atoll/1/state/cert/server/<id>     Certificate of a server
 //	/atoll/1/state/cert/user/<name>     Certificate of a user
 //	/atoll/1/state/authorities          Authorities: whose certificates are taken
+//	/atoll/1/state/encryption           Encryption: the id of the cluster's key
 //	/atoll/1/state/elect/<name>       * served: who was elected
 //	/atoll/1/state/copies/<n>           null: some medium wants n copies
 //	/atoll/1/state/codes/<k>+<m>        null: some medium wants shards of this code
@@ -64,7 +65,8 @@ import (
 // that a writer whose answer was lost finds out whether the write was its own.
 // d is the record; fields unknown to the reader are ignored, and a change that
 // an old reader may not ignore raises v: 2 for a medium that is coded, a head that
-// lists a coded segment and a copyset of more than five nodes, else 1.
+// lists a coded segment and a copyset of more than five nodes; 3 for a medium with a
+// key and a head that lists an encrypted segment; else 1.
 const (
 	root           = "/atoll/1/"
 	statePrefix    = root + "state/"
@@ -76,6 +78,7 @@ const (
 	processPrefix  = statePrefix + "process/"
 	certPrefix     = statePrefix + "cert/"
 	keyAuthorities = statePrefix + "authorities"
+	keyEncryption  = statePrefix + "encryption"
 	electPrefix    = statePrefix + "elect/"
 	copiesPrefix   = statePrefix + "copies/"
 	codesPrefix    = statePrefix + "codes/"
@@ -105,7 +108,7 @@ const (
 )
 
 // formatVersion is the newest version of values that this program knows.
-const formatVersion = 2
+const formatVersion = 3
 
 // versionOf returns the version of a record's format: what a program needs to
 // know at least.
@@ -113,8 +116,15 @@ func versionOf(v any) int {
 	coded := false
 	switch v := v.(type) {
 	case Medium:
+		if v.Encrypted() {
+			return 3
+		}
 		coded = v.Policy.IsCoded()
 	case Head:
+		if slices.ContainsFunc(v.Unsealed, func(u Unsealed) bool { return u.Salt != 0 }) ||
+			slices.ContainsFunc(v.Sealed, func(s Sealed) bool { return s.Salt != 0 }) {
+			return 3
+		}
 		coded = slices.ContainsFunc(v.Unsealed, func(u Unsealed) bool { return u.Lane == Shards })
 	case Copyset:
 		coded = len(v.Nodes) > atoll.MaxCopies

@@ -12,7 +12,7 @@ import (
 // CreateMedium records a new medium, its name and its first Head in one
 // transaction. ID, State, Created, Replicas and Owner are filled in where they
 // are empty. ErrExist if the name is taken; ErrInvalid for a bad name, kind,
-// size or policy, and for a clone, which CreateClone makes.
+// size or policy, and for a clone, which CreateClone makes; ErrKeyChanged.
 func (c *Catalog) CreateMedium(ctx context.Context, m Medium) (Medium, error) {
 	m = c.fresh(m)
 	err := checkMedium(m)
@@ -32,7 +32,7 @@ func (c *Catalog) CreateMedium(ctx context.Context, m Medium) (Medium, error) {
 	}
 	for range maxRaces {
 		w := c.mark()
-		t, err := c.create(ctx, w, m)
+		t, err := c.createKeyed(ctx, w, m)
 		if err != nil {
 			return Medium{}, fmt.Errorf("create medium %q: %w", m.Name, err)
 		}
@@ -368,6 +368,9 @@ func checkChange(old, m Medium) error {
 	}
 	if (m.State == MediumTrashed) != (old.State == MediumTrashed) {
 		return fmt.Errorf("state %q cannot become %q like that: %w", old.State, m.State, atoll.ErrInvalid)
+	}
+	if !slices.Equal(m.Key, old.Key) {
+		return fmt.Errorf("a medium cannot change its key: %w", atoll.ErrInvalid)
 	}
 	order := []MediumState{MediumLive, MediumDetached, MediumDeleting}
 	from, to := slices.Index(order, old.State), slices.Index(order, m.State)

@@ -84,9 +84,10 @@ func (c *Catalog) tryClone(ctx context.Context, m Medium, epoch atoll.Epoch) (Me
 	}
 	from.Base = head.Next
 	m.Parent = &from
+	m.Plaintext = m.Encrypted() && (!rec.Encrypted() || rec.Plaintext)
 	m.Ancestors = append(slices.Clone(rec.Ancestors), Ancestor(from))
 	w := c.mark()
-	t, err := c.create(ctx, w, m)
+	t, err := c.createKeyed(ctx, w, m)
 	if err != nil {
 		return m, false, err
 	}

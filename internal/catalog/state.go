@@ -25,6 +25,7 @@ type State struct {
 	Certificates map[string]Certificate
 	Defects      map[DefectKey]Defect // what was found wrong with media
 	Authorities  Authorities          // zero until the first one is replaced
+	Encryption   Encryption           // zero until it is turned on
 	Restored     *Restored            // the metadata come from a backup; nil once they were compared with the nodes
 	Fullness     Fullness             // who may add nothing to the catalog
 	Rev          int64                // of the last change seen
@@ -254,6 +255,9 @@ func (v *view) set(r *raw, kv KeyValue) error {
 	case key == keyFull:
 		v.Fullness = Fullness{}
 		return decode(kv, &v.Fullness)
+	case key == keyEncryption:
+		v.Encryption = Encryption{Rev: kv.Mod}
+		return decode(kv, &v.Encryption)
 	case key == keyAuthorities:
 		var a Authorities
 		err := decode(kv, &a)

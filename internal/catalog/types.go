@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/crypt"
 )
 
 // Cluster is the cluster's own record.
@@ -159,6 +160,8 @@ type Process struct {
 	Problems []Problem `json:"problems,omitempty"`
 	// FollowsSwaps says that it checks a medium's name after opening it, as SwapNames requires.
 	FollowsSwaps bool `json:"followsSwaps,omitempty"`
+	// Keys are the cluster keys that its source listed when it was last read.
+	Keys []crypt.KeyID `json:"keys,omitempty"`
 }
 
 // Duty is what a server has to do as an owner, as it last said.
@@ -323,6 +326,12 @@ type Medium struct {
 	// FormerCodes are the codes of earlier policies, of which the medium may still hold shards.
 	FormerCodes []Code `json:"formerCodes,omitempty"`
 	Rev         int64  `json:"-"`
+
+	// Key is the medium's own key, nil if it is not encrypted. UpdateMedium cannot change it.
+	Key crypt.Wrapped `json:"key,omitempty"`
+	// Plaintext says that a medium with a key may still have blocks from before it got one,
+	// its own or an ancestor's.
+	Plaintext bool `json:"plaintext,omitempty"`
 }
 
 // Base returns the medium's first own ordinal.
@@ -351,6 +360,7 @@ type Unsealed struct {
 	Seg  atoll.SegmentID `json:"seg"`
 	Lane Lane            `json:"lane"`
 	Size atoll.BlockNo   `json:"size"` // limit in blocks
+	Salt crypt.Salt      `json:"salt,omitempty"`
 }
 
 // Sealed is a segment whose length is fixed.
@@ -359,6 +369,7 @@ type Sealed struct {
 	Lane       Lane            `json:"lane"`
 	Length     atoll.BlockNo   `json:"len"`
 	Unverified []atoll.NodeID  `json:"unv,omitempty"` // copies not known to be whole
+	Salt       crypt.Salt      `json:"salt,omitempty"`
 }
 
 // BlockRef points at bytes in a medium's log.

@@ -175,6 +175,7 @@ func (a *App) printVolume(v *atollv1.Volume) {
 	if v.Kind != kindFS.word && v.Kind != kindDB.word {
 		a.line("cache", "%s", v.Cache)
 	}
+	a.lineIf("encryption", mediumEncryptionText(v.Encryption))
 	a.line("created", "%s", moment(v.Created.AsTime()))
 	a.lineIf("owner", v.Owner)
 	a.lineIf("description", v.Description)

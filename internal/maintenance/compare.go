@@ -243,6 +243,11 @@ func (c *comparer) recordOne(ctx context.Context, st *catalog.State, inv *invent
 		c.w.log.Warn("nodes hold segments of an unknown medium; keeping them", "medium", id, "copies", len(inv.media[id]))
 		return nil
 	}
+	if f.Key != nil { // it may have been encrypted since the backup
+		if err := c.w.cat.PutFoundKey(ctx, id, f.Key); err != nil {
+			return err
+		}
+	}
 	f.Doubt(c.w.cat.State().Copysets, inv.media[id])
 	return c.w.cat.PutFoundHead(ctx, f.Head)
 }

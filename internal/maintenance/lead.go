@@ -56,6 +56,9 @@ func (w *Worker) lead(ctx context.Context) {
 		if err := w.RunSchedules(pass, time.Now()); err != nil && ctx.Err() == nil {
 			w.log.Warn("scheduled versions not created; retrying in a minute", "err", err)
 		}
+		if err := w.stepEncryption(pass); err != nil && ctx.Err() == nil {
+			w.log.Warn("key rotation not finished; retrying", "err", err)
+		}
 		done()
 	}
 }

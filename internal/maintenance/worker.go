@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/stream"
 )
@@ -28,6 +29,7 @@ type Options struct {
 	Nodes    *stream.Nodes
 	Media    *mediaset.Set
 	Versions Versions
+	Keys     *crypt.Keyring // nil without a cluster key
 	// Client returns a client of a server's API whose calls end with that server's lease.
 	Client func(catalog.Process) (*api.Client, error)
 	// StepAuthorities advances a rotation of the CA.

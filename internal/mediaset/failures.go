@@ -12,6 +12,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/stream"
 )
 
@@ -88,6 +89,9 @@ func (v *Set) MediaProblems() []catalog.Problem {
 			p.Code, p.Text = "medium-stalled", fmt.Sprintf("%s %q cannot be written: %v", KindName(f.kind), f.name, f.err)
 			p.Fix = "start the nodes that are down or free some space (atoll node ls); writes then resume automatically"
 		}
+		if errors.Is(f.err, crypt.ErrKey) {
+			p.Code, p.Fix = "key-missing", "nothing is damaged; restart the server with that key in its --key-file or from its --key-command"
+		}
 		list = append(list, p)
 	}
 	slices.SortFunc(list, func(a, b catalog.Problem) int { return cmp.Compare(a.Object, b.Object) })
@@ -131,6 +135,9 @@ func (v *Set) patience(rec catalog.Medium) func() bool {
 func (v *Set) noteOpen(rec catalog.Medium, err error) {
 	var doubt *stream.DoubtError
 	harmless := slices.ContainsFunc([]error{atoll.ErrNotExist, atoll.ErrBusy, atoll.ErrFenced, atoll.ErrClosed}, func(kind error) bool { return errors.Is(err, kind) })
+	if errors.Is(err, crypt.ErrKey) && v.opts.Keys == nil && v.cat.State().Encryption.Key != "" {
+		harmless = true // it only stores data
+	}
 	if err == nil || harmless || errors.As(err, &doubt) || rec.State != catalog.MediumLive || v.opening.Err() != nil {
 		v.failures.clear(rec.ID)
 		return

@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/qos"
@@ -31,6 +32,7 @@ type Options struct {
 	// Stopping is closed when the server begins to stop.
 	Stopping <-chan struct{}
 
+	Keys   *crypt.Keyring // nil without a cluster key
 	Memory *budget.Pool
 	Demo   bool // repair sooner
 

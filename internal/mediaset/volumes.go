@@ -148,7 +148,7 @@ func (v *Set) MediumOptions() medium.Options {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return medium.Options{Catalog: v.cat, Nodes: v.nodes, Session: v.mu.session, Next: v.nextSession, Log: v.log,
-		Metrics: v.opts.MediumMetrics, Streams: v.opts.StreamMetrics, Sweep: v.sweep}
+		Metrics: v.opts.MediumMetrics, Streams: v.opts.StreamMetrics, Sweep: v.sweep, Keys: v.opts.Keys}
 }
 
 // SetSession has media opened, and those that are open go on, under another session.
@@ -279,6 +279,9 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 	begun := time.Now()
 	var m *medium.Medium
 	err := v.ended(ctx, o)
+	if err == nil { // before the head is touched
+		err = v.MediumOptions().CheckKey(rec)
+	}
 	var before catalog.Head
 	if err == nil {
 		before, err = v.admitOpen(ctx, rec.ID)

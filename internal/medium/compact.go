@@ -469,7 +469,7 @@ func (c *copier) copy(ctx context.Context) error {
 		first, next := at, c.fit(at)
 		at = next
 		g.Go(func() error {
-			e := new(stream.Entry)
+			e := &stream.Entry{Verbatim: true} // blocks keep the key stream of their first place
 			if err := c.entry(ctx, e, first, next); err != nil {
 				return err
 			}

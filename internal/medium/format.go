@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/segment"
 	"github.com/atollstore/atoll/internal/stream"
 )
@@ -41,7 +42,7 @@ const (
 // The root of a manifest:
 //
 //	  0   4  magic "ATMR"
-//	  4   1  version (2)
+//	  4   1  version (2, or 3 with a key)
 //	  5   3  0
 //	  8   4  checksum
 //	 12   4  length
@@ -56,7 +57,8 @@ const (
 //	 72   8  version named release, 0 for none
 //	 80  20  reference to the kind's root, zero when it is inline
 //	100   8  highest number given to a version
-//	108  12  0
+//	108   4  length of the medium's wrapped key (new in 3)
+//	112   8  0
 //	120   4  length of the kind's root
 //	124   4  number of chunk references
 //	128   4  number of references to pages of versions
@@ -66,6 +68,7 @@ const (
 //	         i*512+1 on; none means that every segment of it is gone
 //	         references to pages of versions, each the page's number (4) and
 //	         the reference (20)
+//	         the wrapped key
 //
 // In version 1 there is nothing from 64 to 79 and from 100 to 119. At 128 it has
 // the number of versions, which follow the chunk references:
@@ -94,10 +97,11 @@ const (
 //
 // A chunk of the segment table:
 //
-//	 0   4  magic "ATMC"   4  1  version (2, or 3 with a coded segment)   5  3  0
+//	 0   4  magic "ATMC"   4  1  version (2; 3 with a coded segment; 4 with a salt)
+//	 5   3  0
 //	 8   4  checksum      12  4  length
 //	16   8  medium        24  4  first ordinal  28  4  number of entries
-//	32      entries, 64 bytes each:
+//	32      entries, 64 bytes each, or 72 in version 4:
 //
 //	 0   1  state          1   1  lane     2  1  number of unverified copies
 //	 3   1  flags: 1 = a compacted segment was removed from all nodes (new in 2)
@@ -106,6 +110,7 @@ const (
 //	20   1  data shards of a coded segment   21   1  parity shards (new in 3)
 //	22   2  0
 //	24  20  remap         44  20  nodes with unverified copies
+//	64   8  salt, 0 if the segment is not encrypted (new in 4)
 const (
 	magicManifest = 0x524d5441 // "ATMR"
 	magicChunk    = 0x434d5441 // "ATMC"
@@ -114,8 +119,8 @@ const (
 	magicVersions = 0x564d5441 // "ATMV"
 
 	// Newest versions of the records.
-	manifestVersion = 2
-	chunkVersion    = 3
+	manifestVersion = 3
+	chunkVersion    = 4
 	remapVersion    = 2
 	noteVersion     = 2
 	pageVersion     = 1
@@ -127,6 +132,7 @@ const (
 	versionFixed1 = 68
 	chunkFixed    = 32
 	entrySize     = 64
+	saltedEntry   = 72
 	noteFixed     = 64
 	noteEntry     = 36
 
@@ -195,6 +201,7 @@ type entry struct {
 	Remap      Ref
 	Removed    bool // virtual, and no node holds it any more
 	Unverified []atoll.NodeID
+	Salt       crypt.Salt // of the blocks that were first written here
 }
 
 // codeFits reports whether the code of an entry can be that of its state.
@@ -253,7 +260,8 @@ type manifest struct {
 	First      int // number of the first chunk in Chunks
 	Chunks     []Ref
 	Pages      []pageRef
-	Versions   []Version // what the pages say, in the order of numbers
+	Versions   []Version     // what the pages say, in the order of numbers
+	Key        crypt.Wrapped // repeats the record's, which a backup of the catalog may lack
 }
 
 // pageRef tells where a page of versions is.
@@ -326,7 +334,12 @@ func unframe(what string, p []byte, magic uint32, newest byte, fixed int) ([]byt
 
 // encode returns the root record in whole blocks.
 func (m *manifest) encode() []byte {
-	p := frame(magicManifest, manifestVersion, rootFixed)
+	version := byte(2)
+	if len(m.Key) > 0 {
+		version = 3
+	}
+	p := frame(magicManifest, version, rootFixed)
+	le.PutUint32(p[108:], uint32(len(m.Key)))
 	le.PutUint64(p[16:], uint64(m.Medium))
 	le.PutUint64(p[24:], uint64(m.Epoch))
 	le.PutUint64(p[32:], m.Serial)
@@ -353,7 +366,7 @@ func (m *manifest) encode() []byte {
 		p = append(p, make([]byte, refSize)...)
 		putRef(p[len(p)-refSize:], g.Ref)
 	}
-	return finish(p)
+	return finish(append(p, m.Key...))
 }
 
 // parseManifest decodes a root record, without what its version pages say. The
@@ -380,6 +393,12 @@ func parseManifest(p []byte) (*manifest, error) {
 	bad := fmt.Errorf("parse manifest of medium %v: counts do not agree with length: %w", m.Medium, atoll.ErrCorrupt)
 	if m.RootLen > MaxRoot || chunks > maxChunks || m.First > 1<<23 || pages > maxPages {
 		return nil, bad
+	}
+	if n := int(le.Uint32(p[108:])); p[4] >= 3 {
+		if n <= 0 || n > len(q) {
+			return nil, bad
+		}
+		m.Key, q = slices.Clone(q[len(q)-n:]), q[:len(q)-n]
 	}
 	inline := 0
 	if m.RootRef.IsZero() {
@@ -438,14 +457,18 @@ func (m *manifest) versions1(q []byte, n int) error {
 func encodeChunk(medium atoll.MediumID, first atoll.Ordinal, entries []entry) []byte {
 	version := byte(2)
 	if slices.ContainsFunc(entries, func(e entry) bool { return e.Code.Data != 0 }) {
-		version = chunkVersion
+		version = 3
 	}
-	p := frame(magicChunk, version, chunkFixed+entrySize*len(entries))
+	size := entrySize
+	if slices.ContainsFunc(entries, func(e entry) bool { return e.Salt != 0 }) {
+		version, size = 4, saltedEntry
+	}
+	p := frame(magicChunk, version, chunkFixed+size*len(entries))
 	le.PutUint64(p[16:], uint64(medium))
 	le.PutUint32(p[24:], uint32(first))
 	le.PutUint32(p[28:], uint32(len(entries)))
 	for i := range entries {
-		putEntry(p[chunkFixed+entrySize*i:], &entries[i])
+		putEntry(p[chunkFixed+size*i:][:size], &entries[i])
 	}
 	return finish(p)
 }
@@ -461,6 +484,9 @@ func putEntry(q []byte, e *entry) {
 	le.PutUint32(q[16:], uint32(e.Size))
 	q[20], q[21] = byte(e.Code.Data), byte(e.Code.Parity)
 	putRef(q[24:], e.Remap)
+	if e.Salt != 0 {
+		le.PutUint64(q[64:], uint64(e.Salt))
+	}
 	for i, n := range e.Unverified {
 		le.PutUint32(q[44+4*i:], uint32(n))
 	}
@@ -473,13 +499,16 @@ func parseChunk(p []byte) (medium atoll.MediumID, first atoll.Ordinal, entries [
 		return 0, 0, nil, err
 	}
 	medium, first = atoll.MediumID(le.Uint64(p[16:])), atoll.Ordinal(le.Uint32(p[24:]))
-	n := int(le.Uint32(p[28:]))
-	if n > chunkEntries || len(p) != chunkFixed+n*entrySize {
+	n, size := int(le.Uint32(p[28:])), entrySize
+	if p[4] >= 4 {
+		size = saltedEntry
+	}
+	if n > chunkEntries || len(p) != chunkFixed+n*size {
 		return 0, 0, nil, fmt.Errorf("parse chunk of a segment table: %d entries in %d bytes: %w", n, len(p), atoll.ErrCorrupt)
 	}
 	entries = make([]entry, n)
 	for i := range entries {
-		q := p[chunkFixed+entrySize*i:]
+		q := p[chunkFixed+size*i:]
 		e := &entries[i]
 		*e = entry{
 			State: state(q[0]), Lane: catalog.Lane(q[1]), Copyset: atoll.CopysetID(le.Uint32(q[4:])),
@@ -491,6 +520,9 @@ func parseChunk(p []byte) (medium atoll.MediumID, first atoll.Ordinal, entries [
 		}
 		if p[4] >= 3 {
 			e.Code = catalog.Code{Data: int(q[20]), Parity: int(q[21])}
+		}
+		if p[4] >= 4 {
+			e.Salt = crypt.Salt(le.Uint64(q[64:]))
 		}
 		if e.State > stateVirtual || q[2] > atoll.MaxCopies || e.Lane > catalog.Shards || !e.codeFits() {
 			return 0, 0, nil, fmt.Errorf("parse chunk of a segment table: entry %d makes no sense: %w", i, atoll.ErrCorrupt)

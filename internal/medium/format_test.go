@@ -166,6 +166,7 @@ func TestFormatDamage(t *testing.T) {
 		"manifest": sampleManifest().encode(), "chunk": encodeChunk(1, 1, sampleEntries()),
 		"note": encodeNote(sampleHead(), sampleNoted()), "remap": sampleRemap().encode(),
 		"versions": encodePage(1, 0, sampleVersions()), "coded": encodeChunk(1, 1, codedEntries()),
+		"keyed": keyedManifest().encode(), "salted": encodeChunk(1, 1, saltedEntries()),
 		"index": encodeIndex(1, 2, []Run{{Kind: FirstKind, Blocks: 1}}),
 	}
 	for name, p := range records {
@@ -220,6 +221,8 @@ func FuzzFormats(f *testing.F) {
 	f.Add(encodeNote(sampleHead(), nil))
 	f.Add(encodeNote(sampleHead(), sampleNoted()))
 	f.Add(sampleRemap().encode())
+	f.Add(keyedManifest().encode())
+	f.Add(encodeChunk(1, 1, saltedEntries()))
 	f.Add(encodePage(1, 0, sampleVersions()))
 	for _, name := range []string{"v1.manifest", "v1.chunk", "v1.remap"} {
 		p, err := os.ReadFile(filepath.Join("testdata", name))

@@ -72,7 +72,7 @@ func headSeal(h catalog.Head, s catalog.Sealed) (catalog.Head, error) {
 	if s.Length == 0 {
 		return headAbandon(h, s.Seg)
 	}
-	s.Lane = h.Unsealed[i].Lane
+	s.Lane, s.Salt = h.Unsealed[i].Lane, h.Unsealed[i].Salt
 	h.Unsealed = slices.Delete(slices.Clone(h.Unsealed), i, i+1)
 	h.Sealed = append(slices.Clone(h.Sealed), s)
 	slices.SortStableFunc(h.Sealed, func(a, b catalog.Sealed) int { return int(int64(a.Seg.Ordinal) - int64(b.Seg.Ordinal)) })
@@ -156,6 +156,6 @@ func sameHead(a, b catalog.Head) bool {
 		a.SoleWriter == b.SoleWriter && slices.Equal(a.Unsealed, b.Unsealed) && slices.Equal(a.Dropped, b.Dropped) &&
 		fromBlockRef(a.Manifest) == fromBlockRef(b.Manifest)
 	return same && slices.EqualFunc(a.Sealed, b.Sealed, func(x, y catalog.Sealed) bool {
-		return x.Seg == y.Seg && x.Lane == y.Lane && x.Length == y.Length && slices.Equal(x.Unverified, y.Unverified)
+		return x.Seg == y.Seg && x.Lane == y.Lane && x.Length == y.Length && x.Salt == y.Salt && slices.Equal(x.Unverified, y.Unverified)
 	})
 }

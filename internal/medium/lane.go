@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/segment"
 	"github.com/atollstore/atoll/internal/stream"
 )
@@ -63,7 +64,7 @@ func (m *Medium) openLane(ctx context.Context, id catalog.Lane) (*stream.Writer,
 	w, err := stream.OpenWriter(stream.WriterOptions{
 		Class: class, Grow: m.Info().Policy.Segment == 0, Replicas: func() int { return m.Info().Policy.Replicas },
 		Nodes: m.opts.Nodes, Registry: registry{m}, Medium: m.id, Epoch: m.epoch, Lane: id, Seq: l.seq,
-		Policy: m.policy(), Lease: m.lease, Patient: m.opts.Patient, Idle: m.opts.Idle, Log: m.log, Metrics: m.opts.Streams,
+		Cipher: m.cipher, Policy: m.policy(), Lease: m.lease, Patient: m.opts.Patient, Idle: m.opts.Idle, Log: m.log, Metrics: m.opts.Streams,
 	})
 	if err != nil {
 		return nil, err
@@ -246,6 +247,7 @@ var _ stream.Registry = registry{}
 // Register gives the next segment of a lane its id (M1).
 func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.CopysetID, size atoll.BlockNo) (atoll.SegmentID, error) {
 	var seg atoll.SegmentID
+	var salt crypt.Salt
 	lane := &r.m.lanes[l]
 	err := r.m.own.change(ctx, func(h catalog.Head) (_ catalog.Head, err error) {
 		// A segment whose registration was written but never answered for.
@@ -256,7 +258,10 @@ func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.Co
 				}
 			}
 		}
-		h, seg, err = headRegister(h, l, copyset, size)
+		if h, seg, err = headRegister(h, l, copyset, size); err == nil {
+			salt = r.m.newSalt() // within the change, which StartEncrypting waits for
+			h.Unsealed[len(h.Unsealed)-1].Salt = salt
+		}
 		return h, err
 	})
 	if err != nil {
@@ -264,7 +269,7 @@ func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.Co
 	}
 	lane.given = seg.Ordinal
 	r.m.opts.Nodes.Account(copyset, size.Bytes())
-	r.m.settle(seg, entry{State: stateOpen, Lane: l, Copyset: copyset, Size: size})
+	r.m.settle(seg, entry{State: stateOpen, Lane: l, Copyset: copyset, Size: size, Salt: salt})
 	return seg, nil
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
 )
 
 // line is where a clone came from: its ancestors, whose segments it reads
@@ -75,7 +76,8 @@ type foreign struct {
 	opts Options
 	id   atoll.MediumID
 	now  atomic.Pointer[known]
-	sem  chan struct{} // room for one: whoever loads
+	key  atomic.Pointer[crypt.MediumKey] // nil until it is needed
+	sem  chan struct{}                   // room for one: whoever loads
 }
 
 // known is a medium as one manifest and the head with it describe it. It does
@@ -168,10 +170,10 @@ func (f *foreign) load(ctx context.Context, h catalog.Head) (*known, error) {
 		k.chunks = append(k.chunks, entries)
 	}
 	for _, s := range h.Sealed {
-		k.late[s.Seg.Ordinal] = entry{State: stateLive, Copyset: s.Seg.Copyset, Length: s.Length}
+		k.late[s.Seg.Ordinal] = entry{State: stateLive, Copyset: s.Seg.Copyset, Length: s.Length, Salt: s.Salt}
 	}
 	for _, u := range h.Unsealed {
-		k.late[u.Seg.Ordinal] = entry{State: stateOpen, Copyset: u.Seg.Copyset}
+		k.late[u.Seg.Ordinal] = entry{State: stateOpen, Copyset: u.Seg.Copyset, Salt: u.Salt}
 	}
 	return k, nil
 }
@@ -198,6 +200,9 @@ func (f *foreign) read(ctx context.Context, o atoll.Ordinal, block atoll.BlockNo
 	k, err := f.current(ctx)
 	for err == nil {
 		bad := f.readAs(ctx, k, o, block, dst, sums)
+		if salt := k.entry(o).Salt; bad == nil && salt != 0 {
+			return f.decrypt(ctx, salt, o, block, dst, sums)
+		}
 		if bad == nil || !moved(bad) {
 			return bad
 		}

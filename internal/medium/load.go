@@ -143,13 +143,13 @@ func (m *Medium) loadRemaps(ctx context.Context) error {
 // mergeHead adds to the table what the head says.
 func (m *Medium) mergeHead(h catalog.Head) {
 	for _, s := range h.Sealed {
-		m.settleLocked(s.Seg, entry{State: stateLive, Lane: s.Lane, Copyset: s.Seg.Copyset, Length: s.Length, Unverified: s.Unverified})
+		m.settleLocked(s.Seg, entry{State: stateLive, Lane: s.Lane, Copyset: s.Seg.Copyset, Length: s.Length, Unverified: s.Unverified, Salt: s.Salt})
 	}
 	for _, d := range h.Dropped {
 		m.settleLocked(d, entry{State: stateDropped, Copyset: d.Copyset})
 	}
 	for _, u := range h.Unsealed {
-		m.settleLocked(u.Seg, entry{State: stateOpen, Lane: u.Lane, Copyset: u.Seg.Copyset, Size: u.Size})
+		m.settleLocked(u.Seg, entry{State: stateOpen, Lane: u.Lane, Copyset: u.Seg.Copyset, Size: u.Size, Salt: u.Salt})
 	}
 }
 

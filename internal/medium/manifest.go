@@ -144,6 +144,7 @@ func (m *Medium) draft(ck *checkpoint) (*draft, error) {
 	}
 	d.man.Medium, d.man.Epoch, d.man.Next = m.id, d.head.Epoch, d.head.Next
 	d.man.Serial++
+	d.man.Key = m.Info().Key
 	d.man.LastNumber = max(d.man.LastNumber, m.mu.lastNumber)
 	if ck != nil && ck.moved != nil {
 		for _, o := range ck.moved.from {
@@ -573,7 +574,7 @@ func (m *Medium) appendOwnAll(ctx context.Context, lane catalog.Lane, list []own
 		}
 		buf := host.Alloc(blocks * atoll.BlockSize)
 		p := buf.Bytes()
-		var e stream.Entry
+		e := stream.Entry{Verbatim: true} // repair and restore read these without a key
 		for _, r := range list[:n] {
 			copy(p, r.bytes)
 			e.Add(segment.Record{Kind: r.kind, Blocks: uint16(len(r.bytes) / atoll.BlockSize), Key: r.key}, buf, p[:len(r.bytes)])

@@ -11,6 +11,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/stream"
 )
 
@@ -26,6 +27,10 @@ type Options struct {
 	Log     *slog.Logger
 	Metrics *Metrics
 	Streams *stream.Metrics
+
+	// Keys are the cluster keys of this process, nil if it has none. With them, Create and
+	// Clone encrypt or fail.
+	Keys *crypt.Keyring
 
 	// Trashed opens a medium in the trash, and no other, to check it.
 	Trashed bool
@@ -78,6 +83,8 @@ type Medium struct {
 	lanes   [2]lane
 	root    []byte               // kind's root as loaded; never changed
 	line    atomic.Pointer[line] // ancestors; nil if it has none
+
+	key atomic.Pointer[crypt.MediumKey] // nil while new segments are not encrypted
 
 	appended  atomic.Int64 // blocks in the hot lane from the mark at Open on
 	reserve   atomic.Int32 // calls for which the hot lane may use the nodes' last reserve
@@ -250,7 +257,8 @@ func (m *Medium) Read(ctx context.Context, o atoll.Ordinal, block atoll.BlockNo,
 }
 
 // ReadSums is Read, and sets sums, unless nil one for each block, to the CRC32C
-// of each, which has to be computed on the way.
+// of each, which has to be computed on the way. They are those that stream.Entry.CRC
+// and Replay give: of encrypted blocks, not those of dst.
 func (m *Medium) ReadSums(ctx context.Context, o atoll.Ordinal, block atoll.BlockNo, dst []byte, sums []uint32) error {
 	if err := m.check(); err != nil {
 		return err
@@ -268,6 +276,9 @@ func (m *Medium) ReadSums(ctx context.Context, o atoll.Ordinal, block atoll.Bloc
 		}
 		info, r := s.info.Load(), s.remap.Load()
 		err := m.read(ctx, o, info, r, block, dst, sums)
+		if salt := s.getSalt(); err == nil && salt != 0 {
+			err = m.decrypt(salt, o, block, dst, sums)
+		}
 		if err == nil {
 			return m.Serving(ctx)
 		}

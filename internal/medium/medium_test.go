@@ -86,6 +86,12 @@ func tryToy(o *mediumtest.Owner, id atoll.MediumID) (*toy, error) {
 	}
 	err = m.Replay(ctx, func(r medium.Record) error {
 		want := segment.CRC(block(r.Key, r.Aux))
+		if sums := make([]uint32, 1); m.Info().Encrypted() {
+			if err := m.ReadSums(ctx, r.Seg, r.Block, make([]byte, atoll.BlockSize), sums); err != nil {
+				return err
+			}
+			want = sums[0]
+		}
 		if r.Kind != kindPut || len(r.CRCs) != 1 || r.CRCs[0] != want {
 			return fmt.Errorf("replay of %+v: %w", r, atoll.ErrCorrupt)
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
 )
 
 // A note repeats in the log what the catalog says of a medium. One is written after
@@ -18,7 +19,8 @@ import (
 //	32 20  manifest      52  4  next ordinal
 //	56  4  number of segments                60  4  length of the record (new in 2)
 //	64     segments, 36 bytes each, then the record, as JSON: the medium's, its
-//	       revision, and the copysets that its unsealed segments are on
+//	       revision, the copysets that its unsealed segments are on, and the salts
+//	       of its segments
 //
 //	 0  1  0 sealed, 1 unsealed, 2 dropped   1  1  lane
 //	 2  1  number of unverified copies       3  1  0
@@ -36,6 +38,8 @@ type noted struct {
 	Medium catalog.Medium    `json:"medium"`
 	Rev    int64             `json:"rev"` // of the medium's record
 	Sets   []catalog.Copyset `json:"sets,omitempty"`
+
+	Salts map[atoll.Ordinal]crypt.Salt `json:"salts,omitempty"`
 }
 
 // encodeNote returns the note of a head, and of a record unless that is nil, in

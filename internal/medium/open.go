@@ -13,7 +13,8 @@ import (
 // Create records a new medium. Its identity, name and first head come into
 // being in one transaction, so a crash leaves all of it or nothing.
 func Create(ctx context.Context, opts Options, rec catalog.Medium) (catalog.Medium, error) {
-	return opts.Catalog.CreateMedium(ctx, rec)
+	rec.Plaintext = false
+	return opts.create(ctx, rec, func(rec catalog.Medium) (catalog.Medium, error) { return opts.Catalog.CreateMedium(ctx, rec) })
 }
 
 // Delete gives a medium up for ever: it waits out a dead owner, marks the
@@ -87,7 +88,7 @@ func Open(ctx context.Context, opts Options, id atoll.MediumID) (*Medium, error)
 		return nil, fmt.Errorf("open medium %v: %w", id, err)
 	}
 	m := newMedium(opts, id, h)
-	if err := m.recover(ctx); err != nil {
+	if err := m.recover(ctx, m.loadKey); err != nil {
 		// Give it up, so that another process may try at once.
 		_ = m.own.change(context.WithoutCancel(ctx), func(h catalog.Head) (catalog.Head, error) { return headReleased(h), nil })
 		return nil, fmt.Errorf("open medium %v: %w", id, m.note(err))
@@ -119,13 +120,17 @@ func newMedium(opts Options, id atoll.MediumID, h catalog.Head) *Medium {
 }
 
 // recover brings head and table in order. Until its change of the head is
-// written, a crash leaves all to the next owner, who does the same again.
-func (m *Medium) recover(ctx context.Context) error {
+// written, a crash leaves all to the next owner, who does the same again. admit
+// may refuse the medium by its record, before any node is asked.
+func (m *Medium) recover(ctx context.Context, admit func() error) error {
 	rec, err := m.opts.Catalog.Medium(ctx, m.id)
 	if err != nil {
 		return err
 	}
 	m.info.Store(&rec)
+	if err := admit(); err != nil {
+		return err
+	}
 	m.line.Store(newLine(m.opts, rec))
 	if h := m.own.head(); len(h.Unsealed) > 0 {
 		sealed, err := recoverUnsealed(ctx, m.opts.Nodes, h, m.opts.Force)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/segment"
 	"github.com/atollstore/atoll/internal/stream"
 )
@@ -17,7 +18,7 @@ import (
 // noted returns what a note repeats beside a head.
 func (m *Medium) noted(h catalog.Head) *noted {
 	rec := m.Info()
-	n := &noted{Medium: rec, Rev: rec.Rev}
+	n := &noted{Medium: rec, Rev: rec.Rev, Salts: saltsOf(h)}
 	sets := m.opts.Catalog.State().Copysets
 	for _, u := range h.Unsealed {
 		set, is := sets[u.Seg.Copyset]
@@ -39,6 +40,7 @@ type Found struct {
 	Record    *catalog.Medium
 	RecordRev int64
 	Sets      []catalog.Copyset // that the notes name
+	Key       crypt.Wrapped     // of the medium, nil if the log has none
 }
 
 // Doubt lists the copies of sealed segments as not verified that members of their
@@ -83,7 +85,7 @@ const skipEpochs = 1 << 10
 func Find(ctx context.Context, nodes *stream.Nodes, id atoll.MediumID, base atoll.Ordinal, copies []stream.Copy) (Found, error) {
 	f := &finder{
 		nodes: nodes, id: id, held: map[atoll.Ordinal][]stream.Copy{}, lanes: map[atoll.Ordinal]catalog.Lane{}, scanned: map[atoll.Ordinal]bool{},
-		sealed: map[atoll.Ordinal]catalog.Sealed{}, dropped: map[atoll.Ordinal]atoll.SegmentID{},
+		sealed: map[atoll.Ordinal]catalog.Sealed{}, dropped: map[atoll.Ordinal]atoll.SegmentID{}, salts: map[atoll.Ordinal]crypt.Salt{},
 	}
 	for _, c := range copies {
 		f.held[c.Seg.Ordinal] = append(f.held[c.Seg.Ordinal], c)
@@ -113,6 +115,9 @@ type finder struct {
 	roots   []Ref // of manifests
 	rec     *noted
 	sets    map[atoll.CopysetID]catalog.Copyset
+
+	salts       map[atoll.Ordinal]crypt.Salt // by notes and batch headers
+	manifestKey crypt.Wrapped
 }
 
 func (f *finder) find(ctx context.Context, base atoll.Ordinal) (Found, error) {
@@ -142,7 +147,7 @@ func (f *finder) find(ctx context.Context, base atoll.Ordinal) (Found, error) {
 	out := Found{Head: catalog.Head{Medium: f.id, Epoch: f.epoch + skipEpochs, Next: f.next}, Sets: slices.Collect(maps.Values(f.sets))}
 	from := max(base, 1)
 	if man != nil {
-		out.Head.Manifest = man.ref.blockRef(f.id)
+		out.Head.Manifest, f.manifestKey = man.ref.blockRef(f.id), man.Key
 		from = max(from, atoll.Ordinal(man.First*chunkEntries+1))
 	}
 	for o := from; o < f.next; o++ {
@@ -151,7 +156,8 @@ func (f *finder) find(ctx context.Context, base atoll.Ordinal) (Found, error) {
 	if f.rec != nil {
 		out.Record, out.RecordRev = &f.rec.Medium, f.rec.Rev
 	}
-	return out, nil
+	out.Key = f.key()
+	return out, f.addSalts(ctx, &out.Head)
 }
 
 // place enters what is known of a segment that the manifest does not know the end of.
@@ -264,7 +270,7 @@ func (f *finder) header(h segment.Header, refs []ownRef) []ownRef {
 	case h.Bulk():
 		f.lanes[seg.Ordinal] = catalog.Bulk
 	}
-	f.epoch = max(f.epoch, h.Epoch())
+	f.epoch, f.salts[seg.Ordinal] = max(f.epoch, h.Epoch()), crypt.Salt(h.Salt())
 	block, n := h.Offset()+1, 0
 	for i := range h.Records() {
 		r := h.Record(i)
@@ -307,6 +313,7 @@ func (f *finder) take(ctx context.Context, r ownRef) (open []atoll.Ordinal, err 
 		open = append(open, u.Seg.Ordinal)
 	}
 	if rec != nil {
+		maps.Copy(f.salts, rec.Salts)
 		if f.rec == nil || rec.Rev > f.rec.Rev {
 			f.rec = rec
 		}

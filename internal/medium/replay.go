@@ -17,7 +17,7 @@ type Record struct {
 	Seg   atoll.Ordinal // segment it is in
 	Block atoll.BlockNo // first payload block; the batch's header if it has none
 	Batch atoll.BlockNo // header of the batch it is in
-	CRCs  []uint32      // CRC32C of each payload block; valid during the call only
+	CRCs  []uint32      // of each payload block, as ReadSums gives them; valid during the call only
 }
 
 // MarkAt returns the mark at a record that Replay gave, as AppendMark returned it
@@ -135,6 +135,10 @@ func (r *replayer) segment(ctx context.Context, s catalog.Sealed, from atoll.Blo
 
 // batch gives the records of one batch to the kind.
 func (r *replayer) batch(h segment.Header) error {
+	salt, err := r.m.replayedSalt(h)
+	if err != nil {
+		return err
+	}
 	block, n := h.Offset()+1, 0
 	for i := range h.Records() {
 		rec := Record{Record: h.Record(i), Seq: h.Seq() + uint64(i), Seg: h.Segment().Ordinal, Block: block, Batch: h.Offset()}
@@ -152,7 +156,7 @@ func (r *replayer) batch(h segment.Header) error {
 		}
 		r.crcs = r.crcs[:0]
 		for j := first; j < n; j++ {
-			r.crcs = append(r.crcs, h.BlockCRC(j))
+			r.crcs = append(r.crcs, salt.Sum(h.BlockCRC(j)))
 		}
 		rec.CRCs = r.crcs
 		if err := r.fn(rec); err != nil {

@@ -23,7 +23,7 @@ func Settle(ctx context.Context, opts Options, id atoll.MediumID) (left int, err
 	}
 	m := newMedium(opts, id, h)
 	defer m.lose(nil)
-	if err = m.recover(ctx); err == nil {
+	if err = m.recover(ctx, func() error { return nil }); err == nil { // it needs no key
 		m.completeCopies(ctx)
 		if wait := m.untilDoom(); wait <= opts.Grace+time.Second {
 			if err = sleep(ctx, wait); err == nil {

@@ -40,6 +40,7 @@ type slot struct {
 	saved  int32         // live count of the last manifest
 	own    int32         // records of the manifest in force that lie here
 	remap  atomic.Pointer[remap]
+	salt   atomic.Uint64 // crypt.Salt; set before the state, and never taken away
 }
 
 // rare is what few segments have.
@@ -146,6 +147,9 @@ func (t *table) set(o atoll.Ordinal, e entry) {
 	if e.Size != 0 {
 		s.size = e.Size
 	}
+	if e.Salt != 0 {
+		s.salt.Store(uint64(e.Salt))
+	}
 	r := &rare{e.Remap, slices.Clone(e.Unverified), e.Removed}
 	if r.plain() {
 		delete(t.rare, o)
@@ -170,7 +174,7 @@ func (t *table) count(o atoll.Ordinal, delta int) {
 func (t *table) entryAt(c *chunk, i int, live int32) entry {
 	s := &c.slots[i]
 	st, lane, copyset := s.get()
-	e := entry{State: st, Lane: lane, Code: s.code(), Copyset: copyset, Length: s.length, Size: s.size, Live: live}
+	e := entry{State: st, Lane: lane, Code: s.code(), Copyset: copyset, Length: s.length, Size: s.size, Live: live, Salt: s.getSalt()}
 	if r := t.rare[c.firstOrd+atoll.Ordinal(i)]; r != nil {
 		e.Remap, e.Unverified, e.Removed = r.remap, r.unverified, r.removed
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
 )
 
 // Clone makes a medium that begins as a version of parent, which this process
@@ -39,7 +40,9 @@ func Clone(ctx context.Context, opts Options, parent *Medium, number uint64, rec
 	if rec.Policy == (catalog.Policy{}) {
 		rec.Policy = from.Policy
 	}
-	out, err := opts.Catalog.CreateClone(ctx, rec, parent.id, number, parent.epoch)
+	out, err := opts.create(ctx, rec, func(rec catalog.Medium) (catalog.Medium, error) {
+		return opts.Catalog.CreateClone(ctx, rec, parent.id, number, parent.epoch)
+	})
 	return out, parent.note(err)
 }
 
@@ -65,6 +68,11 @@ func OpenView(ctx context.Context, opts Options, id atoll.MediumID, spec Version
 	v := &View{opts: opts, from: newForeign(opts, id)}
 	var err error
 	if v.rec, err = opts.Catalog.Medium(ctx, id); err == nil {
+		var key *crypt.MediumKey
+		key, err = opts.unwrap(v.rec)
+		v.from.key.Store(key)
+	}
+	if err == nil {
 		v.line = newLine(opts, v.rec)
 		err = v.open(ctx, spec)
 	}

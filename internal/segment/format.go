@@ -27,7 +27,8 @@ import (
 //	 56     4  blocks of the segment acknowledged by all copies when built
 //	 60     4  0
 //	 64     8  wall clock of the writer, nanoseconds since 1970
-//	 72    56  0
+//	 72     8  salt of the segment, 0 if it is not encrypted
+//	 80    48  0
 //	128  56*n  records
 //	  …   4*m  CRC32C of each payload block
 //	  …        0 up to 4096
@@ -43,9 +44,7 @@ import (
 //	 6     2  payload blocks before compression (= the former without one)
 //	 8     8  key, by kind
 //	16     8  auxiliary value, by kind
-//	24     4  encryption key id (0 = not encrypted)
-//	28    12  nonce
-//	40    16  authentication tag
+//	24    32  0
 //
 // The header's CRC covers the payload's CRCs and, through the chain, all that
 // comes before it in the segment.
@@ -94,7 +93,8 @@ type Head struct {
 	Seq     uint64        // of the first record
 	Acked   atoll.BlockNo // acknowledged by all copies when the batch was built
 	Clock   time.Time
-	Bulk    bool // the segment is of the medium's bulk lane
+	Bulk    bool   // the segment is of the medium's bulk lane
+	Salt    uint64 // of an encrypted segment
 }
 
 // EncodeHeader writes a batch header into p, which has BlockSize bytes, and
@@ -119,6 +119,7 @@ func EncodeHeader(p []byte, h *Head, recs []Record, crcs []uint32) uint32 {
 	le.PutUint64(p[48:], h.Seq)
 	le.PutUint32(p[56:], uint32(h.Acked))
 	le.PutUint64(p[64:], uint64(h.Clock.UnixNano()))
+	le.PutUint64(p[72:], h.Salt)
 	q := p[batchFixed:]
 	for i := range recs {
 		r := &recs[i]
@@ -174,7 +175,7 @@ func ParseHeader(p []byte) (Header, error) {
 func (h Header) Head() Head {
 	return Head{
 		Segment: h.Segment(), Offset: h.Offset(), Prev: h.Prev(), Epoch: h.Epoch(),
-		Seq: h.Seq(), Acked: h.Acked(), Clock: time.Unix(0, int64(le.Uint64(h.p[64:]))), Bulk: h.Bulk(),
+		Seq: h.Seq(), Acked: h.Acked(), Clock: time.Unix(0, int64(le.Uint64(h.p[64:]))), Bulk: h.Bulk(), Salt: h.Salt(),
 	}
 }
 
@@ -201,6 +202,9 @@ func (h Header) Seq() uint64 { return le.Uint64(h.p[48:]) }
 
 // Bulk reports whether the segment is of the medium's bulk lane.
 func (h Header) Bulk() bool { return h.p[5]&flagBulk != 0 }
+
+// Salt returns the salt of the segment, 0 if it is not encrypted.
+func (h Header) Salt() uint64 { return le.Uint64(h.p[72:]) }
 
 // Acked returns the length acknowledged by all copies when the batch was built.
 func (h Header) Acked() atoll.BlockNo { return atoll.BlockNo(le.Uint32(h.p[56:])) }

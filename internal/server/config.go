@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/textfile"
@@ -62,6 +63,9 @@ type Config struct {
 
 	// MaxConnections limits the clients of NBD, of Redis, and of the API with the gateways on its port.
 	MaxConnections int
+
+	// Key is where the cluster keys for encryption at rest come from.
+	Key crypt.Source
 
 	// PrivateMetrics shows the metrics that name media to administrators only.
 	PrivateMetrics bool
@@ -202,6 +206,10 @@ func settings() []setting {
 	add("etcd-quota", "2G", "--quota-backend-bytes of an external etcd before 3.6, which does not report it", s, g)
 	s, g = boolean(func(c *Config) *bool { return &c.EtcdMaintain })
 	add("etcd-maintain", "true", "controllers compact and defragment the external etcd and clear its NOSPACE alarm", s, g).boolean = true
+	s, g = str(func(c *Config) *string { return &c.Key.File })
+	add("key-file", "", `file with the cluster key from "atoll encryption keygen"; encrypts all new media`, s, g)
+	s, g = str(func(c *Config) *string { return &c.Key.Command })
+	add("key-command", "", "shell command that prints the cluster key, instead of --key-file", s, g).secret = true
 	s, g = num(func(c *Config) *int { return &c.Replicas }, 0, atoll.MaxCopies)
 	add("replicas", "0", "default replica count of new media (0: three, or the number of nodes if fewer)", s, g)
 	s, g = size(func(c *Config) *int64 { return &c.Memory }, atoll.ParseSize)
@@ -323,7 +331,7 @@ func LoadConfig(fs *pflag.FlagSet, environ []string) (*Config, error) {
 
 // absolute makes paths independent of the working directory.
 func (c *Config) absolute() (err error) {
-	paths := []*string{&c.Data, &c.NBDSocket, &c.TLSCert, &c.TLSKey, &c.TLSCA, &c.EtcdCA, &c.EtcdCert, &c.EtcdKey, &c.EtcdPasswordFile}
+	paths := []*string{&c.Data, &c.NBDSocket, &c.TLSCert, &c.TLSKey, &c.TLSCA, &c.EtcdCA, &c.EtcdCert, &c.EtcdKey, &c.EtcdPasswordFile, &c.Key.File}
 	for i := range c.Disks {
 		paths = append(paths, &c.Disks[i])
 	}
@@ -375,6 +383,9 @@ func (c *Config) check() error {
 	}
 	if c.EtcdPassword != "" && c.EtcdPasswordFile != "" {
 		return fmt.Errorf("--etcd-password and --etcd-password-file are mutually exclusive: %w", atoll.ErrInvalid)
+	}
+	if c.Key.File != "" && c.Key.Command != "" {
+		return fmt.Errorf("--key-file and --key-command are mutually exclusive: %w", atoll.ErrInvalid)
 	}
 	if c.Memory < 64<<20 {
 		return c.refuse("memory", "want at least 64M")

@@ -25,7 +25,7 @@ func (c *Config) refuse(key, format string, args ...any) error {
 // CheckStart finds what a start would refuse in the settings and in the files that they name.
 // It changes nothing and opens no port, so it may run beside a server.
 func (c *Config) CheckStart() error {
-	for _, check := range []func() error{c.checkAddresses, c.checkDirectories, c.checkFirstStart, c.checkCertificates} {
+	for _, check := range []func() error{c.checkAddresses, c.checkDirectories, c.checkFirstStart, c.checkCertificates, c.checkKeyFile} {
 		if err := check(); err != nil {
 			return err
 		}

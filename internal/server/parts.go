@@ -50,7 +50,7 @@ func (s *Server) newDisks() {
 func (s *Server) openVolumes(_, bg context.Context) error {
 	s.volumes = mediaset.New(mediaset.Options{
 		Catalog: s.cat, Nodes: s.nodes, Session: s.session, Note: s.events.Note, Stopping: s.stopping, Memory: s.memory, Demo: s.opts.Demo,
-		Background: s.users, Log: s.log, Registry: s.reg, MediumMetrics: s.metrics.medium, StreamMetrics: s.metrics.stream,
+		Keys: s.keys, Background: s.users, Log: s.log, Registry: s.reg, MediumMetrics: s.metrics.medium, StreamMetrics: s.metrics.stream,
 	})
 	s.onStop(s.volumes.Close)
 	s.wg.Go(func() { s.volumes.Tidy(bg) })
@@ -70,7 +70,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.worker = maintenance.New(maintenance.Options{
 		Catalog: s.cat, Nodes: s.nodes, Media: s.volumes, Client: s.router.Client, Versions: s.control.Backend, StepAuthorities: s.membership.StepAuthorities,
 		Leads: s.leads, Note: s.events.Note, Fail: s.fail, Stopping: s.stopping, Log: s.log, Registry: s.reg,
-		RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, Demo: s.opts.Demo,
+		Keys: s.keys, RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, Demo: s.opts.Demo,
 	})
 	s.wg.Go(func() { s.worker.Run(bg) })
 	s.wg.Go(func() { s.volumes.Weigh(bg, s.opts.weighEvery) })
@@ -87,7 +87,7 @@ func (s *Server) newControl() {
 	b := service.New(service.Options{
 		Catalog: s.cat, Media: s.volumes, Router: s.router, Disks: s.disks, Health: s.monitor, Auth: s.logins,
 		URLs: s.nbd.URLs, Redis: s.redis, Mounts: s.files, Settings: s.cfg.settingMessages, Session: s.session, Note: s.events.Note,
-		Stopping: s.stopping, Group: &s.wg, Background: s.users, Log: s.log,
+		Keys: s.keys, KeySource: s.cfg.Key, Stopping: s.stopping, Group: &s.wg, Background: s.users, Log: s.log,
 		Node: s.cfg.has("node"), Gateway: s.cfg.has("gateway"), Replicas: s.cfg.Replicas, RepairFrom: s.cfg.RepairFrom, TrashKeep: s.cfg.TrashKeep,
 		Version: s.opts.Version, Demo: s.opts.Demo,
 	})

@@ -21,6 +21,7 @@ import (
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/disks"
 	"github.com/atollstore/atoll/internal/frontend"
 	filesfront "github.com/atollstore/atoll/internal/frontend/files"
@@ -83,6 +84,7 @@ type Server struct {
 	events     *health.EventLog
 	cat        *catalog.Catalog
 	cluster    catalog.Cluster
+	keys       *crypt.Keyring // nil without a cluster key
 	nodes      *stream.Nodes
 	members    *listen.Members
 	users      *qos.Background // what users wait for, and what is left for other work
@@ -145,10 +147,11 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 		}
 	}()
 	steps := []func(context.Context, context.Context) error{
-		s.openHome, s.checkPorts, s.openCatalog, s.openMembers, s.openSession, s.openDisks, s.startController, s.openVolumes, s.startHealer, s.guardCatalog, s.startFrontends, s.startHistory, s.serveAPI,
+		s.readKeys, s.openHome, s.checkPorts, s.openCatalog, s.checkKeys, s.openMembers, s.openSession, s.enableEncryption,
+		s.openDisks, s.startController, s.openVolumes, s.startHealer, s.guardCatalog, s.startFrontends, s.startHistory, s.serveAPI,
 	}
 	if o.offline {
-		steps = []func(context.Context, context.Context) error{s.openHome, s.openCatalog, s.openMembers, s.openSession, s.openDisks, s.openVolumes}
+		steps = []func(context.Context, context.Context) error{s.readKeys, s.openHome, s.openCatalog, s.checkKeys, s.openMembers, s.openSession, s.openDisks, s.openVolumes}
 	}
 	for _, step := range steps {
 		if err := step(ctx, bg); err != nil {
@@ -324,6 +327,7 @@ func (s *Server) openSession(ctx, _ context.Context) error {
 	self := catalog.Process{
 		Host: name, PID: os.Getpid(), Roles: s.membership.Roles(), Member: s.home.ID(), Level: s.opts.level, API: s.self.Reach(s.cfg.Listen), NBD: s.self.Reach(s.nbdTCP()),
 		Wire: s.self.Reach(s.members.Addr()), Version: s.opts.Version, Started: s.started.UTC(), Copies: s.cfg.Replicas, FollowsSwaps: true,
+		Keys: s.keys.IDs(),
 	}
 	if s.opts.offline {
 		self.API, self.NBD = "", ""

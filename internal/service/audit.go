@@ -107,6 +107,8 @@ func describeCall(c api.Call) (spec, text, related string) {
 		return c.Object, c.What + " of {kind}", ""
 	case *atollv1.MoveVolumeRequest, *atollv1.RecoverVolumeRequest, *atollv1.AttachVolumeRequest, *atollv1.FenceVolumeRequest:
 		return c.Object, strings.Replace(c.What, "volume", "{kind}", 1), ""
+	case *atollv1.EncryptVolumeRequest:
+		return q.Name, "encrypt {kind}", ""
 	case *atollv1.FlattenRequest, *atollv1.MountRequest:
 		return c.Object, c.What + " {kind}", ""
 	case *atollv1.BeginImportRequest, *atollv1.CommitImportRequest, *atollv1.AbortImportRequest:

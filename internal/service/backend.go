@@ -20,6 +20,7 @@ import (
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/disks"
 	"github.com/atollstore/atoll/internal/health"
 	"github.com/atollstore/atoll/internal/history"
@@ -39,6 +40,9 @@ type Options struct {
 	Disks   *disks.Set
 	Health  *health.Monitor
 	Auth    *auth.Service
+	// Keys are the server's cluster keys, nil if it has none, and KeySource is where they come from.
+	Keys      *crypt.Keyring
+	KeySource crypt.Source
 	// URLs lists the NBD addresses of an export; with keys, they open it for anyone.
 	URLs func(r catalog.Medium, export string, keys bool) []string
 	// Redis and Mounts are the gateways that are asked for their clients.
@@ -377,6 +381,7 @@ func (b *Backend) describeAt(g glance, r catalog.Medium) *atollv1.Volume {
 		v.Parent = fmt.Sprintf("%v@%d", r.Parent.Medium, r.Parent.Version)
 	}
 	v.Attachments = attachmentMessages(mediaset.Attachments(r), g.open[r.ID])
+	v.Encryption = encryptionOf(r)
 	if r.Trash != nil {
 		v.Expires = timestamppb.New(r.Trash.Expires)
 	}

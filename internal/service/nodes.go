@@ -50,6 +50,9 @@ func (b *Backend) AddDisk(ctx context.Context, r *atollv1.AddDiskRequest) (*atol
 	if !b.opts.Node {
 		return nil, api.WithHint(fmt.Errorf("this server has no storage nodes: %w", atoll.ErrUnsupported), "start it with the role node")
 	}
+	if err := b.opts.KeySource.CheckOutside(r.Path); err != nil {
+		return nil, err
+	}
 	id, err := b.disks.Add(ctx, r.Path)
 	if err != nil {
 		return nil, err

@@ -138,6 +138,11 @@ func allRPCs() []rpc {
 		{procedure: rpcs.InsightServiceListKeysProcedure, who: owner, medium: "name", primary: (*Backend).findDatabase},
 		{procedure: rpcs.InsightServiceGetKeyProcedure, who: owner, medium: "name", primary: (*Backend).findDatabase},
 
+		{procedure: rpcs.EncryptionServiceGetEncryptionProcedure, who: admins},
+		{procedure: rpcs.EncryptionServiceRotateKeyProcedure, who: admins},
+		{procedure: rpcs.EncryptionServiceReloadKeysProcedure, who: admins},
+		{procedure: rpcs.EncryptionServiceEncryptVolumeProcedure, who: owner, medium: "name", primary: (*Backend).findMedium},
+
 		{procedure: rpcs.DemoServiceInjectProcedure, who: admins},
 		{procedure: rpcs.DemoServiceAddNodeProcedure, who: admins},
 	}

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/controller"
@@ -46,7 +47,11 @@ func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error
 // for more replicas.
 func (b *Backend) countMedia(ctx context.Context, out *atollv1.GetStatusResponse) (rising int, err error) {
 	st, count, usual := b.cat.State(), map[catalog.MediumKind]int32{}, b.defaultReplicas()
+	out.Encryption = b.describeEncryption(st)
 	err = b.volumes.EachOf(ctx, "", func(r catalog.Medium) {
+		if encryptionOf(r) != api.EncryptionOn {
+			out.Encryption.PlaintextMedia++
+		}
 		count[r.Kind]++
 		if !r.Policy.IsCoded() && r.Policy.Replicas < usual {
 			out.MediaBelowDefault++

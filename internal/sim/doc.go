@@ -42,6 +42,7 @@
 //	I3  No node takes an append under an older epoch than one it was fenced
 //	    with, and no owner acknowledges durability after the next one serves.
 //	I5  Every page read is, byte by byte, one that was written there.
+//	I7  No key and counter encrypt two blocks (in the runs that are encrypted).
 //	I9  When all faults are healed, every request ends, within a bound.
 //
 // A run has a part with faults and a part without. The history of each page is

@@ -155,6 +155,7 @@ func (g *gateway) live() error {
 	opts := medium.Options{
 		Catalog: p.catalog, Nodes: nodes, Session: s, Log: g.w.logger(g.name),
 		Idle: g.w.cfg.idle, Grace: 1_737_311 * time.Microsecond, Sweep: 4_119_173 * time.Microsecond,
+		Keys: g.w.keysIf(g.w.cfg.encryption != unencrypted),
 	}
 	if g.w.cfg.follows {
 		// Only one goroutine at a time asks: this one before it opens the volume, and
@@ -255,7 +256,9 @@ func (g *gateway) own(ctx context.Context, p *process, opts medium.Options) erro
 	}
 	s.era = g.w.history.open(g.name, m.Epoch())
 	g.set(func() { g.mu.serving = s })
+	stopEncrypting := s.encryptMidway(ctx)
 	clean := g.serve(ctx, s)
+	stopEncrypting()
 	g.set(func() { g.mu.serving = nil })
 	s.rest()
 	if !clean || p.dead() || ctx.Err() != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -47,6 +48,7 @@ type config struct {
 	coded       bool // sealed segments become shards, 2+1
 	min         int  // copies without which nothing is written; 0: one less than wanted
 	rot         bool
+	encryption  encryption
 	weights     [faults]int
 	lies        []host.Rule // mistakes of every node, to be found
 }
@@ -75,6 +77,9 @@ func newConfig(seed uint64, f family) config {
 		gapMs: 100 + rng.IntN(700), idle: time.Duration(1+rng.IntN(10)) * time.Second,
 		flushDelay: time.Duration(20+rng.IntN(300)) * time.Millisecond, checkpoint: 256 << 10 << rng.IntN(5),
 		follows: seed%2 == 0,
+	}
+	if os.Getenv("ATOLL_ENCRYPTED") != "" {
+		c.encryption = fromTheStart
 	}
 	if rng.IntN(3) == 0 {
 		c.catalogLoss = 5 + rng.IntN(20)
@@ -123,6 +128,7 @@ func run(t *testing.T, cfg config) (r result) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, cfg)
 		w.live()
+		w.checkKeyStreams()
 		r = result{err: w.err(), sum: w.mu.sum, events: w.mu.events, counts: w.mu.last, log: w.mu.log, hist: w.history, took: w.now()}
 	})
 	if r.err == nil {
@@ -209,7 +215,7 @@ func (w *world) build() bool {
 		return false
 	}
 	defer p.catalog.Close()
-	if _, err := p.catalog.Init(ctx, catalog.Cluster{ID: clusterID}); err != nil {
+	if _, err := p.catalog.Init(ctx, catalog.Cluster{ID: clusterID, Level: catalog.Level}); err != nil {
 		w.broken("init: %w", err)
 		return false
 	}
@@ -228,7 +234,7 @@ func (w *world) build() bool {
 	if w.cfg.coded {
 		policy.Data, policy.Parity = 2, 1
 	}
-	rec, err := medium.Create(ctx, medium.Options{Catalog: p.catalog}, catalog.Medium{
+	rec, err := medium.Create(ctx, medium.Options{Catalog: p.catalog, Keys: w.keysIf(w.cfg.encryption == fromTheStart)}, catalog.Medium{
 		Name: "disk", Kind: catalog.KindVolume, Owner: "root", Size: int64(w.cfg.pages) * atoll.BlockSize, Policy: policy,
 	})
 	if err != nil {

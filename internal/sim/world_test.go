@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/crypt/crypttest"
 	"github.com/atollstore/atoll/internal/host/hosttest"
 	"github.com/atollstore/atoll/internal/kv"
 )
@@ -37,6 +38,7 @@ type world struct {
 	keeper   *keeper // nil where no versions are made
 	history  *history
 	volume   atoll.MediumID
+	ledger   crypttest.Ledger
 	wg       sync.WaitGroup
 	ctx      context.Context // ends when the run is to stop
 	cancel   context.CancelFunc

@@ -24,6 +24,9 @@ type Entry struct {
 	// Freeing lets the payload lie in the reserve for what frees space, down to
 	// atoll.Reserves.Indexes. Set it before the entry is submitted.
 	Freeing bool
+	// Verbatim stores the payload as it is, also in a segment that is encrypted: it was
+	// encrypted for another place, or is to be read without a key.
+	Verbatim bool
 
 	recs   []segment.Record
 	crcs   []uint32
@@ -39,6 +42,7 @@ type Entry struct {
 	seg    atoll.SegmentID
 	header atoll.BlockNo // where its batch begins
 	first  atoll.BlockNo // its first payload block
+	salted []uint32      // what CRC returns if the payload was encrypted; else empty
 }
 
 type part struct {
@@ -77,7 +81,7 @@ func (e *Entry) Add(rec segment.Record, buf *host.Buffer, data []byte) {
 func (e *Entry) Reset() {
 	atoll.Assert(!e.busy, "reset of an entry that is being written")
 	e.release()
-	e.recs, e.crcs, e.blocks = e.recs[:0], e.crcs[:0], 0
+	e.recs, e.crcs, e.salted, e.blocks, e.Verbatim = e.recs[:0], e.crcs[:0], e.salted[:0], 0, false
 	e.err, e.seq, e.seg, e.header, e.first = nil, 0, atoll.SegmentID{}, 0, 0
 }
 
@@ -90,8 +94,14 @@ func (e *Entry) Blocks() int { return e.blocks }
 // Record returns record i.
 func (e *Entry) Record(i int) segment.Record { return e.recs[i] }
 
-// CRC returns the CRC32C of payload block i, counted over all records.
-func (e *Entry) CRC(i int) uint32 { return e.crcs[i] }
+// CRC returns the CRC32C of payload block i, counted over all records. Of an
+// encrypted block it is crypt.Salt.Sum of the ciphertext's, and valid after success.
+func (e *Entry) CRC(i int) uint32 {
+	if len(e.salted) > 0 {
+		return e.salted[i]
+	}
+	return e.crcs[i]
+}
 
 // Seq returns the sequence number of the first record; the others follow
 // without a gap. Valid after success.

@@ -82,16 +82,18 @@ func (w *Writer) encode(s *writerSeg, fx effect) *host.Vec {
 	at := fx.at + 1
 	for p := fx.first; p < fx.first+uint64(fx.n); p++ {
 		e := w.ring[p%maxEntries]
-		e.seg, e.header, e.first = s.id, fx.at, at
+		e.seg, e.header, e.first, e.salted = s.id, fx.at, at, e.salted[:0]
 		at += atoll.BlockNo(e.blocks)
 		w.recs = append(w.recs, e.recs...)
-		w.crcs = append(w.crcs, e.crcs...)
-		for _, part := range e.parts {
-			vec.Add(part.buf, part.data)
+		if s.cipher.Salt == 0 {
+			w.addPayload(e, vec)
 		}
 	}
+	if s.cipher.Salt != 0 {
+		w.encrypt(s, fx, vec)
+	}
 	w.header = segment.Head{
-		Segment: s.id, Offset: fx.at, Prev: s.sum, Epoch: w.opts.Epoch,
+		Segment: s.id, Offset: fx.at, Prev: s.sum, Epoch: w.opts.Epoch, Salt: uint64(s.cipher.Salt),
 		Seq: w.ring[fx.first%maxEntries].seq, Acked: fx.acked, Clock: time.Now(), Bulk: w.opts.Lane == catalog.Bulk,
 	}
 	s.sum = segment.EncodeHeader(buf.Bytes(), &w.header, w.recs, w.crcs)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/segment"
 	"github.com/atollstore/atoll/internal/wire"
 )
@@ -55,6 +56,9 @@ type WriterOptions struct {
 	// Replicas returns the number of copies if that may change while the writer is open.
 	// Nil: that of Policy.
 	Replicas func() int
+	// Cipher tells how a segment that the Registry has entered is encrypted. It must be
+	// fast. Nil: none is.
+	Cipher func(atoll.SegmentID) crypt.Segment
 	// Grow starts with small segments, which double up to the size of the policy.
 	Grow bool
 	// Patient reports whether entries wait beyond Timeout, up to MaxOutage, while the
@@ -136,6 +140,8 @@ type writerSeg struct {
 	class Class
 	nodes []wire.Node
 	sum   uint32 // of the last batch header
+
+	cipher crypt.Segment
 }
 
 // DefaultMin returns the least number of healthy nodes with which a policy lets
@@ -546,6 +552,9 @@ func (w *Writer) register(ev *event) {
 	s := &writerSeg{no: ev.seg, id: ev.id, ids: ev.nodes, size: ev.size, class: ev.class, nodes: make([]wire.Node, len(ev.nodes))}
 	for i, id := range ev.nodes {
 		s.nodes[i] = w.opts.Nodes.conn(id)
+	}
+	if w.opts.Cipher != nil {
+		s.cipher = w.opts.Cipher(s.id)
 	}
 	w.segs = append(w.segs, s)
 }

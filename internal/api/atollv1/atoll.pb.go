@@ -36,6 +36,475 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type Encryption struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// off; pending, while a server has a key that the cluster cannot use yet; on; or rotating
+	State             string   `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
+	KeyId             string   `protobuf:"bytes,2,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
+	FormerKeyIds      []string `protobuf:"bytes,3,rep,name=former_key_ids,json=formerKeyIds,proto3" json:"former_key_ids,omitempty"` // needed until the rotation ends
+	ServersWithoutKey []string `protobuf:"bytes,4,rep,name=servers_without_key,json=serversWithoutKey,proto3" json:"servers_without_key,omitempty"`
+	PlaintextMedia    int32    `protobuf:"varint,5,opt,name=plaintext_media,json=plaintextMedia,proto3" json:"plaintext_media,omitempty"` // not encrypted, or only partly; in GetStatus without removed ones
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *Encryption) Reset() {
+	*x = Encryption{}
+	mi := &file_atoll_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Encryption) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Encryption) ProtoMessage() {}
+
+func (x *Encryption) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Encryption.ProtoReflect.Descriptor instead.
+func (*Encryption) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *Encryption) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *Encryption) GetKeyId() string {
+	if x != nil {
+		return x.KeyId
+	}
+	return ""
+}
+
+func (x *Encryption) GetFormerKeyIds() []string {
+	if x != nil {
+		return x.FormerKeyIds
+	}
+	return nil
+}
+
+func (x *Encryption) GetServersWithoutKey() []string {
+	if x != nil {
+		return x.ServersWithoutKey
+	}
+	return nil
+}
+
+func (x *Encryption) GetPlaintextMedia() int32 {
+	if x != nil {
+		return x.PlaintextMedia
+	}
+	return 0
+}
+
+type GetEncryptionRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetEncryptionRequest) Reset() {
+	*x = GetEncryptionRequest{}
+	mi := &file_atoll_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetEncryptionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetEncryptionRequest) ProtoMessage() {}
+
+func (x *GetEncryptionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetEncryptionRequest.ProtoReflect.Descriptor instead.
+func (*GetEncryptionRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{1}
+}
+
+type GetEncryptionResponse struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Encryption     *Encryption            `protobuf:"bytes,1,opt,name=encryption,proto3" json:"encryption,omitempty"`
+	EncryptedMedia int32                  `protobuf:"varint,2,opt,name=encrypted_media,json=encryptedMedia,proto3" json:"encrypted_media,omitempty"`
+	Plaintext      []*PlaintextMedium     `protobuf:"bytes,3,rep,name=plaintext,proto3" json:"plaintext,omitempty"` // the first 1000
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *GetEncryptionResponse) Reset() {
+	*x = GetEncryptionResponse{}
+	mi := &file_atoll_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetEncryptionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetEncryptionResponse) ProtoMessage() {}
+
+func (x *GetEncryptionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetEncryptionResponse.ProtoReflect.Descriptor instead.
+func (*GetEncryptionResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *GetEncryptionResponse) GetEncryption() *Encryption {
+	if x != nil {
+		return x.Encryption
+	}
+	return nil
+}
+
+func (x *GetEncryptionResponse) GetEncryptedMedia() int32 {
+	if x != nil {
+		return x.EncryptedMedia
+	}
+	return 0
+}
+
+func (x *GetEncryptionResponse) GetPlaintext() []*PlaintextMedium {
+	if x != nil {
+		return x.Plaintext
+	}
+	return nil
+}
+
+type PlaintextMedium struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`           // live, trashed, detached (deleted, and kept for clones) or deleting
+	Encryption    string                 `protobuf:"bytes,4,opt,name=encryption,proto3" json:"encryption,omitempty"` // off or partial
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PlaintextMedium) Reset() {
+	*x = PlaintextMedium{}
+	mi := &file_atoll_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PlaintextMedium) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PlaintextMedium) ProtoMessage() {}
+
+func (x *PlaintextMedium) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PlaintextMedium.ProtoReflect.Descriptor instead.
+func (*PlaintextMedium) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PlaintextMedium) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PlaintextMedium) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *PlaintextMedium) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *PlaintextMedium) GetEncryption() string {
+	if x != nil {
+		return x.Encryption
+	}
+	return ""
+}
+
+type RotateKeyRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Resume        bool                   `protobuf:"varint,1,opt,name=resume,proto3" json:"resume,omitempty"` // only continue a rotation that has begun
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RotateKeyRequest) Reset() {
+	*x = RotateKeyRequest{}
+	mi := &file_atoll_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RotateKeyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RotateKeyRequest) ProtoMessage() {}
+
+func (x *RotateKeyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RotateKeyRequest.ProtoReflect.Descriptor instead.
+func (*RotateKeyRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *RotateKeyRequest) GetResume() bool {
+	if x != nil {
+		return x.Resume
+	}
+	return false
+}
+
+type RotateKeyResponse struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	KeyId          string                 `protobuf:"bytes,1,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
+	RewrappedMedia int32                  `protobuf:"varint,2,opt,name=rewrapped_media,json=rewrappedMedia,proto3" json:"rewrapped_media,omitempty"` // by this call
+	Done           bool                   `protobuf:"varint,3,opt,name=done,proto3" json:"done,omitempty"`                                           // if not, call again with resume
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *RotateKeyResponse) Reset() {
+	*x = RotateKeyResponse{}
+	mi := &file_atoll_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RotateKeyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RotateKeyResponse) ProtoMessage() {}
+
+func (x *RotateKeyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RotateKeyResponse.ProtoReflect.Descriptor instead.
+func (*RotateKeyResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *RotateKeyResponse) GetKeyId() string {
+	if x != nil {
+		return x.KeyId
+	}
+	return ""
+}
+
+func (x *RotateKeyResponse) GetRewrappedMedia() int32 {
+	if x != nil {
+		return x.RewrappedMedia
+	}
+	return 0
+}
+
+func (x *RotateKeyResponse) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+type ReloadKeysRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReloadKeysRequest) Reset() {
+	*x = ReloadKeysRequest{}
+	mi := &file_atoll_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReloadKeysRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReloadKeysRequest) ProtoMessage() {}
+
+func (x *ReloadKeysRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReloadKeysRequest.ProtoReflect.Descriptor instead.
+func (*ReloadKeysRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{6}
+}
+
+type ReloadKeysResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	KeyIds        []string               `protobuf:"bytes,1,rep,name=key_ids,json=keyIds,proto3" json:"key_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReloadKeysResponse) Reset() {
+	*x = ReloadKeysResponse{}
+	mi := &file_atoll_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReloadKeysResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReloadKeysResponse) ProtoMessage() {}
+
+func (x *ReloadKeysResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReloadKeysResponse.ProtoReflect.Descriptor instead.
+func (*ReloadKeysResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ReloadKeysResponse) GetKeyIds() []string {
+	if x != nil {
+		return x.KeyIds
+	}
+	return nil
+}
+
+type EncryptVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EncryptVolumeRequest) Reset() {
+	*x = EncryptVolumeRequest{}
+	mi := &file_atoll_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EncryptVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EncryptVolumeRequest) ProtoMessage() {}
+
+func (x *EncryptVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EncryptVolumeRequest.ProtoReflect.Descriptor instead.
+func (*EncryptVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *EncryptVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
 type ErrorDetail struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Code          string                 `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"` // for instance NOT_EXIST
@@ -46,7 +515,7 @@ type ErrorDetail struct {
 
 func (x *ErrorDetail) Reset() {
 	*x = ErrorDetail{}
-	mi := &file_atoll_proto_msgTypes[0]
+	mi := &file_atoll_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -58,7 +527,7 @@ func (x *ErrorDetail) String() string {
 func (*ErrorDetail) ProtoMessage() {}
 
 func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[0]
+	mi := &file_atoll_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -71,7 +540,7 @@ func (x *ErrorDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorDetail.ProtoReflect.Descriptor instead.
 func (*ErrorDetail) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{0}
+	return file_atoll_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ErrorDetail) GetCode() string {
@@ -96,7 +565,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_atoll_proto_msgTypes[1]
+	mi := &file_atoll_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -108,7 +577,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[1]
+	mi := &file_atoll_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -121,7 +590,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{1}
+	return file_atoll_proto_rawDescGZIP(), []int{10}
 }
 
 type GetStatusResponse struct {
@@ -156,16 +625,17 @@ type GetStatusResponse struct {
 	DefaultReplicas   int32 `protobuf:"varint,26,opt,name=default_replicas,json=defaultReplicas,proto3" json:"default_replicas,omitempty"`         // that usable space is computed with
 	MediaBelowDefault int32 `protobuf:"varint,27,opt,name=media_below_default,json=mediaBelowDefault,proto3" json:"media_below_default,omitempty"` // replicated media with fewer replicas than that
 	// Of raw_total_bytes; what is left of it is free.
-	RawUsedBytes        int64 `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
-	RawReservedBytes    int64 `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
-	RawReclaimableBytes int64 `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
+	RawUsedBytes        int64       `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
+	RawReservedBytes    int64       `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
+	RawReclaimableBytes int64       `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
+	Encryption          *Encryption `protobuf:"bytes,160,opt,name=encryption,proto3" json:"encryption,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_atoll_proto_msgTypes[2]
+	mi := &file_atoll_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -177,7 +647,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[2]
+	mi := &file_atoll_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -190,7 +660,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{2}
+	return file_atoll_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GetStatusResponse) GetClusterId() string {
@@ -403,6 +873,13 @@ func (x *GetStatusResponse) GetRawReclaimableBytes() int64 {
 	return 0
 }
 
+func (x *GetStatusResponse) GetEncryption() *Encryption {
+	if x != nil {
+		return x.Encryption
+	}
+	return nil
+}
+
 // Problem is one thing that is wrong with the cluster.
 type Problem struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -417,7 +894,7 @@ type Problem struct {
 
 func (x *Problem) Reset() {
 	*x = Problem{}
-	mi := &file_atoll_proto_msgTypes[3]
+	mi := &file_atoll_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -429,7 +906,7 @@ func (x *Problem) String() string {
 func (*Problem) ProtoMessage() {}
 
 func (x *Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[3]
+	mi := &file_atoll_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -442,7 +919,7 @@ func (x *Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Problem.ProtoReflect.Descriptor instead.
 func (*Problem) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{3}
+	return file_atoll_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Problem) GetCode() string {
@@ -495,7 +972,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_atoll_proto_msgTypes[4]
+	mi := &file_atoll_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -507,7 +984,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[4]
+	mi := &file_atoll_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -520,7 +997,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{4}
+	return file_atoll_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Repair) GetMoves() int32 {
@@ -580,7 +1057,7 @@ type Scrub struct {
 
 func (x *Scrub) Reset() {
 	*x = Scrub{}
-	mi := &file_atoll_proto_msgTypes[5]
+	mi := &file_atoll_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -592,7 +1069,7 @@ func (x *Scrub) String() string {
 func (*Scrub) ProtoMessage() {}
 
 func (x *Scrub) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[5]
+	mi := &file_atoll_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -605,7 +1082,7 @@ func (x *Scrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scrub.ProtoReflect.Descriptor instead.
 func (*Scrub) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{5}
+	return file_atoll_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Scrub) GetNodes() int32 {
@@ -663,7 +1140,7 @@ type KeptMedium struct {
 
 func (x *KeptMedium) Reset() {
 	*x = KeptMedium{}
-	mi := &file_atoll_proto_msgTypes[6]
+	mi := &file_atoll_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -675,7 +1152,7 @@ func (x *KeptMedium) String() string {
 func (*KeptMedium) ProtoMessage() {}
 
 func (x *KeptMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[6]
+	mi := &file_atoll_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -688,7 +1165,7 @@ func (x *KeptMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptMedium.ProtoReflect.Descriptor instead.
 func (*KeptMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{6}
+	return file_atoll_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *KeptMedium) GetId() string {
@@ -740,7 +1217,7 @@ type Process struct {
 
 func (x *Process) Reset() {
 	*x = Process{}
-	mi := &file_atoll_proto_msgTypes[7]
+	mi := &file_atoll_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -752,7 +1229,7 @@ func (x *Process) String() string {
 func (*Process) ProtoMessage() {}
 
 func (x *Process) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[7]
+	mi := &file_atoll_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -765,7 +1242,7 @@ func (x *Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Process.ProtoReflect.Descriptor instead.
 func (*Process) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{7}
+	return file_atoll_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Process) GetId() string {
@@ -867,7 +1344,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_atoll_proto_msgTypes[8]
+	mi := &file_atoll_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -879,7 +1356,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[8]
+	mi := &file_atoll_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -892,7 +1369,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{8}
+	return file_atoll_proto_rawDescGZIP(), []int{17}
 }
 
 type ListNodesResponse struct {
@@ -904,7 +1381,7 @@ type ListNodesResponse struct {
 
 func (x *ListNodesResponse) Reset() {
 	*x = ListNodesResponse{}
-	mi := &file_atoll_proto_msgTypes[9]
+	mi := &file_atoll_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -916,7 +1393,7 @@ func (x *ListNodesResponse) String() string {
 func (*ListNodesResponse) ProtoMessage() {}
 
 func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[9]
+	mi := &file_atoll_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -929,7 +1406,7 @@ func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListNodesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{9}
+	return file_atoll_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListNodesResponse) GetNodes() []*Node {
@@ -975,7 +1452,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_atoll_proto_msgTypes[10]
+	mi := &file_atoll_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -987,7 +1464,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[10]
+	mi := &file_atoll_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1000,7 +1477,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{10}
+	return file_atoll_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Node) GetId() uint32 {
@@ -1211,7 +1688,7 @@ type NodeMove struct {
 
 func (x *NodeMove) Reset() {
 	*x = NodeMove{}
-	mi := &file_atoll_proto_msgTypes[11]
+	mi := &file_atoll_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1223,7 +1700,7 @@ func (x *NodeMove) String() string {
 func (*NodeMove) ProtoMessage() {}
 
 func (x *NodeMove) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[11]
+	mi := &file_atoll_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1236,7 +1713,7 @@ func (x *NodeMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeMove.ProtoReflect.Descriptor instead.
 func (*NodeMove) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{11}
+	return file_atoll_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NodeMove) GetFrom() uint32 {
@@ -1271,7 +1748,7 @@ type SetNodeRequest struct {
 
 func (x *SetNodeRequest) Reset() {
 	*x = SetNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[12]
+	mi := &file_atoll_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1283,7 +1760,7 @@ func (x *SetNodeRequest) String() string {
 func (*SetNodeRequest) ProtoMessage() {}
 
 func (x *SetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[12]
+	mi := &file_atoll_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1296,7 +1773,7 @@ func (x *SetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNodeRequest.ProtoReflect.Descriptor instead.
 func (*SetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{12}
+	return file_atoll_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SetNodeRequest) GetId() uint32 {
@@ -1329,7 +1806,7 @@ type AddDiskRequest struct {
 
 func (x *AddDiskRequest) Reset() {
 	*x = AddDiskRequest{}
-	mi := &file_atoll_proto_msgTypes[13]
+	mi := &file_atoll_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1341,7 +1818,7 @@ func (x *AddDiskRequest) String() string {
 func (*AddDiskRequest) ProtoMessage() {}
 
 func (x *AddDiskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[13]
+	mi := &file_atoll_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1354,7 +1831,7 @@ func (x *AddDiskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddDiskRequest.ProtoReflect.Descriptor instead.
 func (*AddDiskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{13}
+	return file_atoll_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AddDiskRequest) GetPath() string {
@@ -1372,7 +1849,7 @@ type GetConfigRequest struct {
 
 func (x *GetConfigRequest) Reset() {
 	*x = GetConfigRequest{}
-	mi := &file_atoll_proto_msgTypes[14]
+	mi := &file_atoll_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1861,7 @@ func (x *GetConfigRequest) String() string {
 func (*GetConfigRequest) ProtoMessage() {}
 
 func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[14]
+	mi := &file_atoll_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1874,7 @@ func (x *GetConfigRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigRequest.ProtoReflect.Descriptor instead.
 func (*GetConfigRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{14}
+	return file_atoll_proto_rawDescGZIP(), []int{23}
 }
 
 type GetConfigResponse struct {
@@ -1409,7 +1886,7 @@ type GetConfigResponse struct {
 
 func (x *GetConfigResponse) Reset() {
 	*x = GetConfigResponse{}
-	mi := &file_atoll_proto_msgTypes[15]
+	mi := &file_atoll_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1421,7 +1898,7 @@ func (x *GetConfigResponse) String() string {
 func (*GetConfigResponse) ProtoMessage() {}
 
 func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[15]
+	mi := &file_atoll_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1434,7 +1911,7 @@ func (x *GetConfigResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetConfigResponse.ProtoReflect.Descriptor instead.
 func (*GetConfigResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{15}
+	return file_atoll_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *GetConfigResponse) GetSettings() []*Setting {
@@ -1455,7 +1932,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_atoll_proto_msgTypes[16]
+	mi := &file_atoll_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1467,7 +1944,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[16]
+	mi := &file_atoll_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1480,7 +1957,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{16}
+	return file_atoll_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Setting) GetKey() string {
@@ -1517,7 +1994,7 @@ type ParseQuantityRequest struct {
 
 func (x *ParseQuantityRequest) Reset() {
 	*x = ParseQuantityRequest{}
-	mi := &file_atoll_proto_msgTypes[17]
+	mi := &file_atoll_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1529,7 +2006,7 @@ func (x *ParseQuantityRequest) String() string {
 func (*ParseQuantityRequest) ProtoMessage() {}
 
 func (x *ParseQuantityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[17]
+	mi := &file_atoll_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1542,7 +2019,7 @@ func (x *ParseQuantityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ParseQuantityRequest.ProtoReflect.Descriptor instead.
 func (*ParseQuantityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{17}
+	return file_atoll_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ParseQuantityRequest) GetSize() string {
@@ -1584,7 +2061,7 @@ type ParseQuantityResponse struct {
 
 func (x *ParseQuantityResponse) Reset() {
 	*x = ParseQuantityResponse{}
-	mi := &file_atoll_proto_msgTypes[18]
+	mi := &file_atoll_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +2073,7 @@ func (x *ParseQuantityResponse) String() string {
 func (*ParseQuantityResponse) ProtoMessage() {}
 
 func (x *ParseQuantityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[18]
+	mi := &file_atoll_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +2086,7 @@ func (x *ParseQuantityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ParseQuantityResponse.ProtoReflect.Descriptor instead.
 func (*ParseQuantityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{18}
+	return file_atoll_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ParseQuantityResponse) GetBytes() int64 {
@@ -1641,7 +2118,7 @@ type DiagnoseRequest struct {
 
 func (x *DiagnoseRequest) Reset() {
 	*x = DiagnoseRequest{}
-	mi := &file_atoll_proto_msgTypes[19]
+	mi := &file_atoll_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1653,7 +2130,7 @@ func (x *DiagnoseRequest) String() string {
 func (*DiagnoseRequest) ProtoMessage() {}
 
 func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[19]
+	mi := &file_atoll_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1666,7 +2143,7 @@ func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseRequest.ProtoReflect.Descriptor instead.
 func (*DiagnoseRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{19}
+	return file_atoll_proto_rawDescGZIP(), []int{28}
 }
 
 type DiagnoseResponse struct {
@@ -1678,7 +2155,7 @@ type DiagnoseResponse struct {
 
 func (x *DiagnoseResponse) Reset() {
 	*x = DiagnoseResponse{}
-	mi := &file_atoll_proto_msgTypes[20]
+	mi := &file_atoll_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1690,7 +2167,7 @@ func (x *DiagnoseResponse) String() string {
 func (*DiagnoseResponse) ProtoMessage() {}
 
 func (x *DiagnoseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[20]
+	mi := &file_atoll_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1703,7 +2180,7 @@ func (x *DiagnoseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseResponse.ProtoReflect.Descriptor instead.
 func (*DiagnoseResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{20}
+	return file_atoll_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DiagnoseResponse) GetFindings() []*Finding {
@@ -1725,7 +2202,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_atoll_proto_msgTypes[21]
+	mi := &file_atoll_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1737,7 +2214,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[21]
+	mi := &file_atoll_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1750,7 +2227,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{21}
+	return file_atoll_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Finding) GetLevel() string {
@@ -1790,7 +2267,7 @@ type CreateTokenRequest struct {
 
 func (x *CreateTokenRequest) Reset() {
 	*x = CreateTokenRequest{}
-	mi := &file_atoll_proto_msgTypes[22]
+	mi := &file_atoll_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1802,7 +2279,7 @@ func (x *CreateTokenRequest) String() string {
 func (*CreateTokenRequest) ProtoMessage() {}
 
 func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[22]
+	mi := &file_atoll_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1815,7 +2292,7 @@ func (x *CreateTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateTokenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{22}
+	return file_atoll_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CreateTokenRequest) GetTtl() *durationpb.Duration {
@@ -1835,7 +2312,7 @@ type CreateTokenResponse struct {
 
 func (x *CreateTokenResponse) Reset() {
 	*x = CreateTokenResponse{}
-	mi := &file_atoll_proto_msgTypes[23]
+	mi := &file_atoll_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1847,7 +2324,7 @@ func (x *CreateTokenResponse) String() string {
 func (*CreateTokenResponse) ProtoMessage() {}
 
 func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[23]
+	mi := &file_atoll_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1860,7 +2337,7 @@ func (x *CreateTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateTokenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{23}
+	return file_atoll_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CreateTokenResponse) GetToken() string {
@@ -1891,7 +2368,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_atoll_proto_msgTypes[24]
+	mi := &file_atoll_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1903,7 +2380,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[24]
+	mi := &file_atoll_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1916,7 +2393,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{24}
+	return file_atoll_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *JoinRequest) GetToken() string {
@@ -1976,7 +2453,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_atoll_proto_msgTypes[25]
+	mi := &file_atoll_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +2465,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[25]
+	mi := &file_atoll_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +2478,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{25}
+	return file_atoll_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *JoinResponse) GetCertificate() []byte {
@@ -2061,7 +2538,7 @@ type ListControllersRequest struct {
 
 func (x *ListControllersRequest) Reset() {
 	*x = ListControllersRequest{}
-	mi := &file_atoll_proto_msgTypes[26]
+	mi := &file_atoll_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2073,7 +2550,7 @@ func (x *ListControllersRequest) String() string {
 func (*ListControllersRequest) ProtoMessage() {}
 
 func (x *ListControllersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[26]
+	mi := &file_atoll_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2086,7 +2563,7 @@ func (x *ListControllersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListControllersRequest.ProtoReflect.Descriptor instead.
 func (*ListControllersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{26}
+	return file_atoll_proto_rawDescGZIP(), []int{35}
 }
 
 type ListControllersResponse struct {
@@ -2098,7 +2575,7 @@ type ListControllersResponse struct {
 
 func (x *ListControllersResponse) Reset() {
 	*x = ListControllersResponse{}
-	mi := &file_atoll_proto_msgTypes[27]
+	mi := &file_atoll_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2587,7 @@ func (x *ListControllersResponse) String() string {
 func (*ListControllersResponse) ProtoMessage() {}
 
 func (x *ListControllersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[27]
+	mi := &file_atoll_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2600,7 @@ func (x *ListControllersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListControllersResponse.ProtoReflect.Descriptor instead.
 func (*ListControllersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{27}
+	return file_atoll_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListControllersResponse) GetControllers() []*Controller {
@@ -2148,7 +2625,7 @@ type Controller struct {
 
 func (x *Controller) Reset() {
 	*x = Controller{}
-	mi := &file_atoll_proto_msgTypes[28]
+	mi := &file_atoll_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2160,7 +2637,7 @@ func (x *Controller) String() string {
 func (*Controller) ProtoMessage() {}
 
 func (x *Controller) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[28]
+	mi := &file_atoll_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2173,7 +2650,7 @@ func (x *Controller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Controller.ProtoReflect.Descriptor instead.
 func (*Controller) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{28}
+	return file_atoll_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Controller) GetId() string {
@@ -2235,7 +2712,7 @@ type AddControllerRequest struct {
 
 func (x *AddControllerRequest) Reset() {
 	*x = AddControllerRequest{}
-	mi := &file_atoll_proto_msgTypes[29]
+	mi := &file_atoll_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2247,7 +2724,7 @@ func (x *AddControllerRequest) String() string {
 func (*AddControllerRequest) ProtoMessage() {}
 
 func (x *AddControllerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[29]
+	mi := &file_atoll_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2260,7 +2737,7 @@ func (x *AddControllerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddControllerRequest.ProtoReflect.Descriptor instead.
 func (*AddControllerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{29}
+	return file_atoll_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AddControllerRequest) GetServer() string {
@@ -2286,7 +2763,7 @@ type RemoveControllerRequest struct {
 
 func (x *RemoveControllerRequest) Reset() {
 	*x = RemoveControllerRequest{}
-	mi := &file_atoll_proto_msgTypes[30]
+	mi := &file_atoll_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2298,7 +2775,7 @@ func (x *RemoveControllerRequest) String() string {
 func (*RemoveControllerRequest) ProtoMessage() {}
 
 func (x *RemoveControllerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[30]
+	mi := &file_atoll_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2311,7 +2788,7 @@ func (x *RemoveControllerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveControllerRequest.ProtoReflect.Descriptor instead.
 func (*RemoveControllerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{30}
+	return file_atoll_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RemoveControllerRequest) GetServer() string {
@@ -2331,7 +2808,7 @@ type TakeOfficeRequest struct {
 
 func (x *TakeOfficeRequest) Reset() {
 	*x = TakeOfficeRequest{}
-	mi := &file_atoll_proto_msgTypes[31]
+	mi := &file_atoll_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2343,7 +2820,7 @@ func (x *TakeOfficeRequest) String() string {
 func (*TakeOfficeRequest) ProtoMessage() {}
 
 func (x *TakeOfficeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[31]
+	mi := &file_atoll_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2356,7 +2833,7 @@ func (x *TakeOfficeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOfficeRequest.ProtoReflect.Descriptor instead.
 func (*TakeOfficeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{31}
+	return file_atoll_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *TakeOfficeRequest) GetCa() []byte {
@@ -2381,7 +2858,7 @@ type TakeOfficeResponse struct {
 
 func (x *TakeOfficeResponse) Reset() {
 	*x = TakeOfficeResponse{}
-	mi := &file_atoll_proto_msgTypes[32]
+	mi := &file_atoll_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2393,7 +2870,7 @@ func (x *TakeOfficeResponse) String() string {
 func (*TakeOfficeResponse) ProtoMessage() {}
 
 func (x *TakeOfficeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[32]
+	mi := &file_atoll_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2406,7 +2883,7 @@ func (x *TakeOfficeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOfficeResponse.ProtoReflect.Descriptor instead.
 func (*TakeOfficeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{32}
+	return file_atoll_proto_rawDescGZIP(), []int{41}
 }
 
 type LeaveOfficeRequest struct {
@@ -2417,7 +2894,7 @@ type LeaveOfficeRequest struct {
 
 func (x *LeaveOfficeRequest) Reset() {
 	*x = LeaveOfficeRequest{}
-	mi := &file_atoll_proto_msgTypes[33]
+	mi := &file_atoll_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2429,7 +2906,7 @@ func (x *LeaveOfficeRequest) String() string {
 func (*LeaveOfficeRequest) ProtoMessage() {}
 
 func (x *LeaveOfficeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[33]
+	mi := &file_atoll_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2442,7 +2919,7 @@ func (x *LeaveOfficeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveOfficeRequest.ProtoReflect.Descriptor instead.
 func (*LeaveOfficeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{33}
+	return file_atoll_proto_rawDescGZIP(), []int{42}
 }
 
 type LeaveOfficeResponse struct {
@@ -2453,7 +2930,7 @@ type LeaveOfficeResponse struct {
 
 func (x *LeaveOfficeResponse) Reset() {
 	*x = LeaveOfficeResponse{}
-	mi := &file_atoll_proto_msgTypes[34]
+	mi := &file_atoll_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2465,7 +2942,7 @@ func (x *LeaveOfficeResponse) String() string {
 func (*LeaveOfficeResponse) ProtoMessage() {}
 
 func (x *LeaveOfficeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[34]
+	mi := &file_atoll_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2478,7 +2955,7 @@ func (x *LeaveOfficeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveOfficeResponse.ProtoReflect.Descriptor instead.
 func (*LeaveOfficeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{34}
+	return file_atoll_proto_rawDescGZIP(), []int{43}
 }
 
 type RenewCertificateRequest struct {
@@ -2491,7 +2968,7 @@ type RenewCertificateRequest struct {
 
 func (x *RenewCertificateRequest) Reset() {
 	*x = RenewCertificateRequest{}
-	mi := &file_atoll_proto_msgTypes[35]
+	mi := &file_atoll_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2503,7 +2980,7 @@ func (x *RenewCertificateRequest) String() string {
 func (*RenewCertificateRequest) ProtoMessage() {}
 
 func (x *RenewCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[35]
+	mi := &file_atoll_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2516,7 +2993,7 @@ func (x *RenewCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RenewCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{35}
+	return file_atoll_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RenewCertificateRequest) GetCsr() []byte {
@@ -2543,7 +3020,7 @@ type RenewCertificateResponse struct {
 
 func (x *RenewCertificateResponse) Reset() {
 	*x = RenewCertificateResponse{}
-	mi := &file_atoll_proto_msgTypes[36]
+	mi := &file_atoll_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2555,7 +3032,7 @@ func (x *RenewCertificateResponse) String() string {
 func (*RenewCertificateResponse) ProtoMessage() {}
 
 func (x *RenewCertificateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[36]
+	mi := &file_atoll_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2568,7 +3045,7 @@ func (x *RenewCertificateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewCertificateResponse.ProtoReflect.Descriptor instead.
 func (*RenewCertificateResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{36}
+	return file_atoll_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RenewCertificateResponse) GetCertificate() []byte {
@@ -2593,7 +3070,7 @@ type ListCertificatesRequest struct {
 
 func (x *ListCertificatesRequest) Reset() {
 	*x = ListCertificatesRequest{}
-	mi := &file_atoll_proto_msgTypes[37]
+	mi := &file_atoll_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2605,7 +3082,7 @@ func (x *ListCertificatesRequest) String() string {
 func (*ListCertificatesRequest) ProtoMessage() {}
 
 func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[37]
+	mi := &file_atoll_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2618,7 +3095,7 @@ func (x *ListCertificatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesRequest.ProtoReflect.Descriptor instead.
 func (*ListCertificatesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{37}
+	return file_atoll_proto_rawDescGZIP(), []int{46}
 }
 
 type ListCertificatesResponse struct {
@@ -2631,7 +3108,7 @@ type ListCertificatesResponse struct {
 
 func (x *ListCertificatesResponse) Reset() {
 	*x = ListCertificatesResponse{}
-	mi := &file_atoll_proto_msgTypes[38]
+	mi := &file_atoll_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2643,7 +3120,7 @@ func (x *ListCertificatesResponse) String() string {
 func (*ListCertificatesResponse) ProtoMessage() {}
 
 func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[38]
+	mi := &file_atoll_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2656,7 +3133,7 @@ func (x *ListCertificatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCertificatesResponse.ProtoReflect.Descriptor instead.
 func (*ListCertificatesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{38}
+	return file_atoll_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListCertificatesResponse) GetCertificates() []*Certificate {
@@ -2687,7 +3164,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_atoll_proto_msgTypes[39]
+	mi := &file_atoll_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2699,7 +3176,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[39]
+	mi := &file_atoll_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2712,7 +3189,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{39}
+	return file_atoll_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Authority) GetHash() string {
@@ -2767,7 +3244,7 @@ type ReplaceAuthorityRequest struct {
 
 func (x *ReplaceAuthorityRequest) Reset() {
 	*x = ReplaceAuthorityRequest{}
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2779,7 +3256,7 @@ func (x *ReplaceAuthorityRequest) String() string {
 func (*ReplaceAuthorityRequest) ProtoMessage() {}
 
 func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[40]
+	mi := &file_atoll_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2792,7 +3269,7 @@ func (x *ReplaceAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplaceAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ReplaceAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{40}
+	return file_atoll_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ReplaceAuthorityRequest) GetAfter() *durationpb.Duration {
@@ -2818,7 +3295,7 @@ type ShareAuthorityRequest struct {
 
 func (x *ShareAuthorityRequest) Reset() {
 	*x = ShareAuthorityRequest{}
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2830,7 +3307,7 @@ func (x *ShareAuthorityRequest) String() string {
 func (*ShareAuthorityRequest) ProtoMessage() {}
 
 func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[41]
+	mi := &file_atoll_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2843,7 +3320,7 @@ func (x *ShareAuthorityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareAuthorityRequest.ProtoReflect.Descriptor instead.
 func (*ShareAuthorityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{41}
+	return file_atoll_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ShareAuthorityRequest) GetHash() string {
@@ -2863,7 +3340,7 @@ type ShareAuthorityResponse struct {
 
 func (x *ShareAuthorityResponse) Reset() {
 	*x = ShareAuthorityResponse{}
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2875,7 +3352,7 @@ func (x *ShareAuthorityResponse) String() string {
 func (*ShareAuthorityResponse) ProtoMessage() {}
 
 func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[42]
+	mi := &file_atoll_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2888,7 +3365,7 @@ func (x *ShareAuthorityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareAuthorityResponse.ProtoReflect.Descriptor instead.
 func (*ShareAuthorityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{42}
+	return file_atoll_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ShareAuthorityResponse) GetCa() []byte {
@@ -2919,7 +3396,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2931,7 +3408,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[43]
+	mi := &file_atoll_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2944,7 +3421,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{43}
+	return file_atoll_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Certificate) GetServer() string {
@@ -2999,7 +3476,7 @@ type RevokeCertificateRequest struct {
 
 func (x *RevokeCertificateRequest) Reset() {
 	*x = RevokeCertificateRequest{}
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3011,7 +3488,7 @@ func (x *RevokeCertificateRequest) String() string {
 func (*RevokeCertificateRequest) ProtoMessage() {}
 
 func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[44]
+	mi := &file_atoll_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3024,7 +3501,7 @@ func (x *RevokeCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RevokeCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{44}
+	return file_atoll_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RevokeCertificateRequest) GetServer() string {
@@ -3049,7 +3526,7 @@ type ListTokensRequest struct {
 
 func (x *ListTokensRequest) Reset() {
 	*x = ListTokensRequest{}
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3061,7 +3538,7 @@ func (x *ListTokensRequest) String() string {
 func (*ListTokensRequest) ProtoMessage() {}
 
 func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[45]
+	mi := &file_atoll_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3074,7 +3551,7 @@ func (x *ListTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListTokensRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{45}
+	return file_atoll_proto_rawDescGZIP(), []int{54}
 }
 
 type ListTokensResponse struct {
@@ -3086,7 +3563,7 @@ type ListTokensResponse struct {
 
 func (x *ListTokensResponse) Reset() {
 	*x = ListTokensResponse{}
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3098,7 +3575,7 @@ func (x *ListTokensResponse) String() string {
 func (*ListTokensResponse) ProtoMessage() {}
 
 func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[46]
+	mi := &file_atoll_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3111,7 +3588,7 @@ func (x *ListTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListTokensResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{46}
+	return file_atoll_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListTokensResponse) GetTokens() []*Token {
@@ -3132,7 +3609,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3144,7 +3621,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[47]
+	mi := &file_atoll_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3157,7 +3634,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{47}
+	return file_atoll_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Token) GetId() string {
@@ -3190,7 +3667,7 @@ type RevokeTokenRequest struct {
 
 func (x *RevokeTokenRequest) Reset() {
 	*x = RevokeTokenRequest{}
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3202,7 +3679,7 @@ func (x *RevokeTokenRequest) String() string {
 func (*RevokeTokenRequest) ProtoMessage() {}
 
 func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[48]
+	mi := &file_atoll_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3215,7 +3692,7 @@ func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
 func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{48}
+	return file_atoll_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RevokeTokenRequest) GetId() string {
@@ -3233,7 +3710,7 @@ type RevokeTokenResponse struct {
 
 func (x *RevokeTokenResponse) Reset() {
 	*x = RevokeTokenResponse{}
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3245,7 +3722,7 @@ func (x *RevokeTokenResponse) String() string {
 func (*RevokeTokenResponse) ProtoMessage() {}
 
 func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[49]
+	mi := &file_atoll_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3258,7 +3735,7 @@ func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
 func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{49}
+	return file_atoll_proto_rawDescGZIP(), []int{58}
 }
 
 type BackupClusterRequest struct {
@@ -3269,7 +3746,7 @@ type BackupClusterRequest struct {
 
 func (x *BackupClusterRequest) Reset() {
 	*x = BackupClusterRequest{}
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3281,7 +3758,7 @@ func (x *BackupClusterRequest) String() string {
 func (*BackupClusterRequest) ProtoMessage() {}
 
 func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[50]
+	mi := &file_atoll_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3294,7 +3771,7 @@ func (x *BackupClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterRequest.ProtoReflect.Descriptor instead.
 func (*BackupClusterRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{50}
+	return file_atoll_proto_rawDescGZIP(), []int{59}
 }
 
 type BackupClusterResponse struct {
@@ -3306,7 +3783,7 @@ type BackupClusterResponse struct {
 
 func (x *BackupClusterResponse) Reset() {
 	*x = BackupClusterResponse{}
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3318,7 +3795,7 @@ func (x *BackupClusterResponse) String() string {
 func (*BackupClusterResponse) ProtoMessage() {}
 
 func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[51]
+	mi := &file_atoll_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3331,7 +3808,7 @@ func (x *BackupClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupClusterResponse.ProtoReflect.Descriptor instead.
 func (*BackupClusterResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{51}
+	return file_atoll_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *BackupClusterResponse) GetData() []byte {
@@ -3360,7 +3837,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3372,7 +3849,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[52]
+	mi := &file_atoll_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3385,7 +3862,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{52}
+	return file_atoll_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Event) GetId() string {
@@ -3479,7 +3956,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3491,7 +3968,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[53]
+	mi := &file_atoll_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3504,7 +3981,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{53}
+	return file_atoll_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListEventsRequest) GetSince() *timestamppb.Timestamp {
@@ -3557,7 +4034,7 @@ type GetLoadRequest struct {
 
 func (x *GetLoadRequest) Reset() {
 	*x = GetLoadRequest{}
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3569,7 +4046,7 @@ func (x *GetLoadRequest) String() string {
 func (*GetLoadRequest) ProtoMessage() {}
 
 func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[54]
+	mi := &file_atoll_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3582,7 +4059,7 @@ func (x *GetLoadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadRequest.ProtoReflect.Descriptor instead.
 func (*GetLoadRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{54}
+	return file_atoll_proto_rawDescGZIP(), []int{63}
 }
 
 // Counters only rise; whoever asks twice gets rates.
@@ -3597,7 +4074,7 @@ type GetLoadResponse struct {
 
 func (x *GetLoadResponse) Reset() {
 	*x = GetLoadResponse{}
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3609,7 +4086,7 @@ func (x *GetLoadResponse) String() string {
 func (*GetLoadResponse) ProtoMessage() {}
 
 func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[55]
+	mi := &file_atoll_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3622,7 +4099,7 @@ func (x *GetLoadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetLoadResponse.ProtoReflect.Descriptor instead.
 func (*GetLoadResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{55}
+	return file_atoll_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GetLoadResponse) GetTime() *timestamppb.Timestamp {
@@ -3664,7 +4141,7 @@ type MediumLoad struct {
 
 func (x *MediumLoad) Reset() {
 	*x = MediumLoad{}
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3676,7 +4153,7 @@ func (x *MediumLoad) String() string {
 func (*MediumLoad) ProtoMessage() {}
 
 func (x *MediumLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[56]
+	mi := &file_atoll_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3689,7 +4166,7 @@ func (x *MediumLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MediumLoad.ProtoReflect.Descriptor instead.
 func (*MediumLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{56}
+	return file_atoll_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *MediumLoad) GetName() string {
@@ -3773,7 +4250,7 @@ type OperationLoad struct {
 
 func (x *OperationLoad) Reset() {
 	*x = OperationLoad{}
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3785,7 +4262,7 @@ func (x *OperationLoad) String() string {
 func (*OperationLoad) ProtoMessage() {}
 
 func (x *OperationLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[57]
+	mi := &file_atoll_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3798,7 +4275,7 @@ func (x *OperationLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationLoad.ProtoReflect.Descriptor instead.
 func (*OperationLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{57}
+	return file_atoll_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *OperationLoad) GetName() string {
@@ -3838,7 +4315,7 @@ type NodeLoad struct {
 
 func (x *NodeLoad) Reset() {
 	*x = NodeLoad{}
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3850,7 +4327,7 @@ func (x *NodeLoad) String() string {
 func (*NodeLoad) ProtoMessage() {}
 
 func (x *NodeLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[58]
+	mi := &file_atoll_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3863,7 +4340,7 @@ func (x *NodeLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLoad.ProtoReflect.Descriptor instead.
 func (*NodeLoad) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{58}
+	return file_atoll_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *NodeLoad) GetId() uint32 {
@@ -3964,13 +4441,14 @@ type Volume struct {
 	QuotaBytes       int64                  `protobuf:"varint,33,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`       // what it may take, one replica, versions included; 0: no limit of its own
 	Server           string                 `protobuf:"bytes,34,opt,name=server,proto3" json:"server,omitempty"`                                  // its primary: the host, or the API address if that host has several servers
 	Attachments      []*Attachment          `protobuf:"bytes,35,rep,name=attachments,proto3" json:"attachments,omitempty"`                        // its writable block devices
+	Encryption       string                 `protobuf:"bytes,160,opt,name=encryption,proto3" json:"encryption,omitempty"`                         // off, on, or partial while it may hold plaintext from before it was encrypted
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3982,7 +4460,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[59]
+	mi := &file_atoll_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3995,7 +4473,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{59}
+	return file_atoll_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Volume) GetId() string {
@@ -4243,6 +4721,13 @@ func (x *Volume) GetAttachments() []*Attachment {
 	return nil
 }
 
+func (x *Volume) GetEncryption() string {
+	if x != nil {
+		return x.Encryption
+	}
+	return ""
+}
+
 type Attachment struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -4256,7 +4741,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4268,7 +4753,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[60]
+	mi := &file_atoll_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4281,7 +4766,7 @@ func (x *Attachment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Attachment.ProtoReflect.Descriptor instead.
 func (*Attachment) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{60}
+	return file_atoll_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Attachment) GetId() string {
@@ -4333,7 +4818,7 @@ type AttachVolumeRequest struct {
 
 func (x *AttachVolumeRequest) Reset() {
 	*x = AttachVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4345,7 +4830,7 @@ func (x *AttachVolumeRequest) String() string {
 func (*AttachVolumeRequest) ProtoMessage() {}
 
 func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[61]
+	mi := &file_atoll_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4358,7 +4843,7 @@ func (x *AttachVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachVolumeRequest.ProtoReflect.Descriptor instead.
 func (*AttachVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{61}
+	return file_atoll_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AttachVolumeRequest) GetName() string {
@@ -4412,7 +4897,7 @@ type AttachVolumeResponse struct {
 
 func (x *AttachVolumeResponse) Reset() {
 	*x = AttachVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4424,7 +4909,7 @@ func (x *AttachVolumeResponse) String() string {
 func (*AttachVolumeResponse) ProtoMessage() {}
 
 func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[62]
+	mi := &file_atoll_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4437,7 +4922,7 @@ func (x *AttachVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachVolumeResponse.ProtoReflect.Descriptor instead.
 func (*AttachVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{62}
+	return file_atoll_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AttachVolumeResponse) GetFenced() []*Attachment {
@@ -4457,7 +4942,7 @@ type FenceVolumeRequest struct {
 
 func (x *FenceVolumeRequest) Reset() {
 	*x = FenceVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4469,7 +4954,7 @@ func (x *FenceVolumeRequest) String() string {
 func (*FenceVolumeRequest) ProtoMessage() {}
 
 func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[63]
+	mi := &file_atoll_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4482,7 +4967,7 @@ func (x *FenceVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceVolumeRequest.ProtoReflect.Descriptor instead.
 func (*FenceVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{63}
+	return file_atoll_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *FenceVolumeRequest) GetName() string {
@@ -4508,7 +4993,7 @@ type FenceVolumeResponse struct {
 
 func (x *FenceVolumeResponse) Reset() {
 	*x = FenceVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4520,7 +5005,7 @@ func (x *FenceVolumeResponse) String() string {
 func (*FenceVolumeResponse) ProtoMessage() {}
 
 func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[64]
+	mi := &file_atoll_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4533,7 +5018,7 @@ func (x *FenceVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FenceVolumeResponse.ProtoReflect.Descriptor instead.
 func (*FenceVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{64}
+	return file_atoll_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *FenceVolumeResponse) GetFenced() []*Attachment {
@@ -4562,7 +5047,7 @@ type CreateVolumeRequest struct {
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4574,7 +5059,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4587,7 +5072,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{65}
+	return file_atoll_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *CreateVolumeRequest) GetName() string {
@@ -4677,7 +5162,7 @@ type SetRedundancyRequest struct {
 
 func (x *SetRedundancyRequest) Reset() {
 	*x = SetRedundancyRequest{}
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4689,7 +5174,7 @@ func (x *SetRedundancyRequest) String() string {
 func (*SetRedundancyRequest) ProtoMessage() {}
 
 func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4702,7 +5187,7 @@ func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRedundancyRequest.ProtoReflect.Descriptor instead.
 func (*SetRedundancyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{66}
+	return file_atoll_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *SetRedundancyRequest) GetName() string {
@@ -4728,7 +5213,7 @@ type RecoverVolumeRequest struct {
 
 func (x *RecoverVolumeRequest) Reset() {
 	*x = RecoverVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4740,7 +5225,7 @@ func (x *RecoverVolumeRequest) String() string {
 func (*RecoverVolumeRequest) ProtoMessage() {}
 
 func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4753,7 +5238,7 @@ func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RecoverVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{67}
+	return file_atoll_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RecoverVolumeRequest) GetName() string {
@@ -4774,7 +5259,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4786,7 +5271,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4799,7 +5284,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{68}
+	return file_atoll_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *MoveVolumeRequest) GetName() string {
@@ -4834,7 +5319,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4846,7 +5331,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4859,7 +5344,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{69}
+	return file_atoll_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListVolumesRequest) GetAfter() string {
@@ -4892,7 +5377,7 @@ type CountMediaRequest struct {
 
 func (x *CountMediaRequest) Reset() {
 	*x = CountMediaRequest{}
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4904,7 +5389,7 @@ func (x *CountMediaRequest) String() string {
 func (*CountMediaRequest) ProtoMessage() {}
 
 func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4917,7 +5402,7 @@ func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaRequest.ProtoReflect.Descriptor instead.
 func (*CountMediaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{70}
+	return file_atoll_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CountMediaRequest) GetNames() []string {
@@ -4936,7 +5421,7 @@ type CountMediaResponse struct {
 
 func (x *CountMediaResponse) Reset() {
 	*x = CountMediaResponse{}
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4948,7 +5433,7 @@ func (x *CountMediaResponse) String() string {
 func (*CountMediaResponse) ProtoMessage() {}
 
 func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4961,7 +5446,7 @@ func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaResponse.ProtoReflect.Descriptor instead.
 func (*CountMediaResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{71}
+	return file_atoll_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *CountMediaResponse) GetVolumes() []*Volume {
@@ -4981,7 +5466,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4993,7 +5478,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5006,7 +5491,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{72}
+	return file_atoll_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -5033,7 +5518,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5045,7 +5530,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5058,7 +5543,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{73}
+	return file_atoll_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -5086,7 +5571,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5098,7 +5583,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5111,7 +5596,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{74}
+	return file_atoll_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -5146,7 +5631,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5158,7 +5643,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5171,7 +5656,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{75}
+	return file_atoll_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -5206,7 +5691,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5218,7 +5703,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5231,7 +5716,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{76}
+	return file_atoll_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -5266,7 +5751,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5278,7 +5763,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5291,7 +5776,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{77}
+	return file_atoll_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -5330,7 +5815,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5342,7 +5827,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5355,7 +5840,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{78}
+	return file_atoll_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -5433,7 +5918,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5445,7 +5930,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5458,7 +5943,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{79}
+	return file_atoll_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -5600,7 +6085,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5612,7 +6097,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5625,7 +6110,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{80}
+	return file_atoll_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -5672,7 +6157,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5684,7 +6169,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5697,7 +6182,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{81}
+	return file_atoll_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -5717,7 +6202,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5729,7 +6214,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5742,7 +6227,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{82}
+	return file_atoll_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -5767,7 +6252,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5779,7 +6264,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5792,7 +6277,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{83}
+	return file_atoll_proto_rawDescGZIP(), []int{92}
 }
 
 type SettleGroupRequest struct {
@@ -5805,7 +6290,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5817,7 +6302,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5830,7 +6315,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{84}
+	return file_atoll_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -5858,7 +6343,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5870,7 +6355,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5883,7 +6368,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{85}
+	return file_atoll_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -5919,7 +6404,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5931,7 +6416,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5944,7 +6429,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{86}
+	return file_atoll_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -5987,7 +6472,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5999,7 +6484,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6012,7 +6497,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{87}
+	return file_atoll_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -6054,7 +6539,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6066,7 +6551,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6079,7 +6564,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{88}
+	return file_atoll_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -6114,7 +6599,7 @@ type DeleteVersionResponse struct {
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6126,7 +6611,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6139,7 +6624,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{89}
+	return file_atoll_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -6172,7 +6657,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6184,7 +6669,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6197,7 +6682,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{90}
+	return file_atoll_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -6217,7 +6702,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6229,7 +6714,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6242,7 +6727,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{91}
+	return file_atoll_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -6269,7 +6754,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6281,7 +6766,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6294,7 +6779,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{92}
+	return file_atoll_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -6325,7 +6810,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6337,7 +6822,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6350,7 +6835,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{93}
+	return file_atoll_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -6404,7 +6889,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6416,7 +6901,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6429,7 +6914,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{94}
+	return file_atoll_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -6449,7 +6934,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6461,7 +6946,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6474,7 +6959,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{95}
+	return file_atoll_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -6500,7 +6985,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6512,7 +6997,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6525,7 +7010,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{96}
+	return file_atoll_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -6548,7 +7033,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6560,7 +7045,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6573,7 +7058,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{97}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Child) GetName() string {
@@ -6625,7 +7110,7 @@ type DiffRequest struct {
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6637,7 +7122,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6650,7 +7135,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{98}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -6706,7 +7191,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6718,7 +7203,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6731,7 +7216,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{99}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -6766,7 +7251,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6778,7 +7263,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6791,7 +7276,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{100}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -6826,7 +7311,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6838,7 +7323,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6851,7 +7336,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{101}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -6885,7 +7370,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6897,7 +7382,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6910,7 +7395,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{102}
+	return file_atoll_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -6936,7 +7421,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6948,7 +7433,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6961,7 +7446,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{103}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -6984,7 +7469,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6996,7 +7481,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7009,7 +7494,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -7058,7 +7543,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7070,7 +7555,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7083,7 +7568,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -7121,7 +7606,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7133,7 +7618,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7146,7 +7631,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -7201,7 +7686,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7213,7 +7698,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7226,7 +7711,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -7251,7 +7736,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7263,7 +7748,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7276,7 +7761,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 type KeepImportRequest struct {
@@ -7289,7 +7774,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7301,7 +7786,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7314,7 +7799,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -7339,7 +7824,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7351,7 +7836,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7364,7 +7849,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 type Entry struct {
@@ -7389,7 +7874,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7401,7 +7886,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7414,7 +7899,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Entry) GetPath() string {
@@ -7519,7 +8004,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7531,7 +8016,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7544,7 +8029,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -7577,7 +8062,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7589,7 +8074,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7602,7 +8087,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -7620,7 +8105,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7632,7 +8117,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7645,7 +8130,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 type ListDirectoryRequest struct {
@@ -7660,7 +8145,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7672,7 +8157,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7685,7 +8170,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -7726,7 +8211,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7738,7 +8223,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7751,7 +8236,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -7778,7 +8263,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7790,7 +8275,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7803,7 +8288,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -7832,7 +8317,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7844,7 +8329,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7857,7 +8342,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -7898,7 +8383,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7910,7 +8395,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7923,7 +8408,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -7950,7 +8435,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7962,7 +8447,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7975,7 +8460,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -8007,7 +8492,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8019,7 +8504,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8032,7 +8517,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -8088,7 +8573,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8100,7 +8585,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8113,7 +8598,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -8148,7 +8633,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8160,7 +8645,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8173,7 +8658,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -8207,7 +8692,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8219,7 +8704,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8232,7 +8717,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -8259,7 +8744,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8271,7 +8756,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8284,7 +8769,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -8320,7 +8805,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8332,7 +8817,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8345,7 +8830,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -8436,7 +8921,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8448,7 +8933,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8461,7 +8946,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -8495,7 +8980,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8507,7 +8992,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8520,7 +9005,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -8547,7 +9032,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8559,7 +9044,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8572,7 +9057,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -8601,7 +9086,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8613,7 +9098,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8626,7 +9111,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -8668,7 +9153,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8680,7 +9165,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8693,7 +9178,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -8727,7 +9212,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8739,7 +9224,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8752,7 +9237,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -8784,7 +9269,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8796,7 +9281,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8809,7 +9294,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *User) GetName() string {
@@ -8873,7 +9358,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8885,7 +9370,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8898,7 +9383,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -8937,7 +9422,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8949,7 +9434,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8962,7 +9447,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 type ListUsersResponse struct {
@@ -8974,7 +9459,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8986,7 +9471,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8999,7 +9484,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -9021,7 +9506,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9033,7 +9518,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9046,7 +9531,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -9087,7 +9572,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9099,7 +9584,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9112,7 +9597,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -9139,7 +9624,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9151,7 +9636,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9164,7 +9649,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -9193,7 +9678,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9205,7 +9690,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9218,7 +9703,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -9258,7 +9743,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9270,7 +9755,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9283,7 +9768,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -9301,7 +9786,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9313,7 +9798,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9326,7 +9811,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{151}
 }
 
 type Task struct {
@@ -9348,7 +9833,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9360,7 +9845,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9373,7 +9858,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *Task) GetId() string {
@@ -9462,7 +9947,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9474,7 +9959,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9487,7 +9972,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -9506,7 +9991,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9518,7 +10003,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9531,7 +10016,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -9550,7 +10035,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9562,7 +10047,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9575,7 +10060,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -9594,7 +10079,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9606,7 +10091,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9619,7 +10104,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{147}
+	return file_atoll_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -9645,7 +10130,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9657,7 +10142,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9670,7 +10155,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *MountRequest) GetName() string {
@@ -9728,7 +10213,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9740,7 +10225,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9753,7 +10238,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *MountInfo) GetName() string {
@@ -9801,7 +10286,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9813,7 +10298,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9826,7 +10311,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -9851,7 +10336,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9863,7 +10348,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9876,7 +10361,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{160}
 }
 
 type ListMountsRequest struct {
@@ -9887,7 +10372,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9899,7 +10384,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9912,7 +10397,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{161}
 }
 
 type ListMountsResponse struct {
@@ -9924,7 +10409,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9936,7 +10421,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9949,7 +10434,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{153}
+	return file_atoll_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -9968,7 +10453,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9980,7 +10465,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9993,7 +10478,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{154}
+	return file_atoll_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -10015,7 +10500,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10027,7 +10512,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10040,7 +10525,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{155}
+	return file_atoll_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -10091,7 +10576,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10103,7 +10588,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10116,7 +10601,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{156}
+	return file_atoll_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -10213,7 +10698,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10225,7 +10710,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10238,7 +10723,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{157}
+	return file_atoll_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -10264,7 +10749,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10276,7 +10761,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10289,7 +10774,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{158}
+	return file_atoll_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -10308,7 +10793,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10320,7 +10805,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10333,7 +10818,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{159}
+	return file_atoll_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -10351,7 +10836,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10363,7 +10848,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10376,7 +10861,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{160}
+	return file_atoll_proto_rawDescGZIP(), []int{169}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -10396,7 +10881,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10408,7 +10893,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10421,7 +10906,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{161}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -10489,7 +10974,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10501,7 +10986,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10514,7 +10999,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{162}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -10540,7 +11025,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10552,7 +11037,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10565,7 +11050,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{163}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -10630,7 +11115,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10642,7 +11127,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10655,7 +11140,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{164}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -10744,7 +11229,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10756,7 +11241,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10769,7 +11254,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{165}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -10790,7 +11275,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10802,7 +11287,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10815,7 +11300,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{166}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -10855,7 +11340,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10867,7 +11352,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10880,7 +11365,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{167}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *Client) GetProtocol() string {
@@ -10953,7 +11438,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10965,7 +11450,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10978,7 +11463,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -11036,7 +11521,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11048,7 +11533,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11061,7 +11546,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -11098,7 +11583,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11110,7 +11595,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11123,7 +11608,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *Key) GetKey() []byte {
@@ -11174,7 +11659,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11186,7 +11671,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11199,7 +11684,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -11249,7 +11734,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11261,7 +11746,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11274,7 +11759,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -11321,7 +11806,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11333,7 +11818,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11346,7 +11831,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -11409,7 +11894,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11421,7 +11906,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11434,7 +11919,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -11467,7 +11952,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11479,7 +11964,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11492,7 +11977,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -11510,7 +11995,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11522,7 +12007,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11535,7 +12020,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{185}
 }
 
 type AddNodeResponse struct {
@@ -11548,7 +12033,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11560,7 +12045,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11573,7 +12058,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -11594,11 +12079,43 @@ var File_atoll_proto protoreflect.FileDescriptor
 
 const file_atoll_proto_rawDesc = "" +
 	"\n" +
-	"\vatoll.proto\x12\batoll.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/duration.proto\"5\n" +
+	"\vatoll.proto\x12\batoll.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/duration.proto\"\xb8\x01\n" +
+	"\n" +
+	"Encryption\x12\x14\n" +
+	"\x05state\x18\x01 \x01(\tR\x05state\x12\x15\n" +
+	"\x06key_id\x18\x02 \x01(\tR\x05keyId\x12$\n" +
+	"\x0eformer_key_ids\x18\x03 \x03(\tR\fformerKeyIds\x12.\n" +
+	"\x13servers_without_key\x18\x04 \x03(\tR\x11serversWithoutKey\x12'\n" +
+	"\x0fplaintext_media\x18\x05 \x01(\x05R\x0eplaintextMedia\"\x16\n" +
+	"\x14GetEncryptionRequest\"\xaf\x01\n" +
+	"\x15GetEncryptionResponse\x124\n" +
+	"\n" +
+	"encryption\x18\x01 \x01(\v2\x14.atoll.v1.EncryptionR\n" +
+	"encryption\x12'\n" +
+	"\x0fencrypted_media\x18\x02 \x01(\x05R\x0eencryptedMedia\x127\n" +
+	"\tplaintext\x18\x03 \x03(\v2\x19.atoll.v1.PlaintextMediumR\tplaintext\"k\n" +
+	"\x0fPlaintextMedium\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\tR\x05state\x12\x1e\n" +
+	"\n" +
+	"encryption\x18\x04 \x01(\tR\n" +
+	"encryption\"*\n" +
+	"\x10RotateKeyRequest\x12\x16\n" +
+	"\x06resume\x18\x01 \x01(\bR\x06resume\"g\n" +
+	"\x11RotateKeyResponse\x12\x15\n" +
+	"\x06key_id\x18\x01 \x01(\tR\x05keyId\x12'\n" +
+	"\x0frewrapped_media\x18\x02 \x01(\x05R\x0erewrappedMedia\x12\x12\n" +
+	"\x04done\x18\x03 \x01(\bR\x04done\"\x13\n" +
+	"\x11ReloadKeysRequest\"-\n" +
+	"\x12ReloadKeysResponse\x12\x17\n" +
+	"\akey_ids\x18\x01 \x03(\tR\x06keyIds\"*\n" +
+	"\x14EncryptVolumeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"5\n" +
 	"\vErrorDetail\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\tR\x04hint\"\x12\n" +
-	"\x10GetStatusRequest\"\xb8\b\n" +
+	"\x10GetStatusRequest\"\xef\b\n" +
 	"\x11GetStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
@@ -11633,7 +12150,10 @@ const file_atoll_proto_rawDesc = "" +
 	"\x13media_below_default\x18\x1b \x01(\x05R\x11mediaBelowDefault\x12$\n" +
 	"\x0eraw_used_bytes\x18\x1c \x01(\x03R\frawUsedBytes\x12,\n" +
 	"\x12raw_reserved_bytes\x18\x1d \x01(\x03R\x10rawReservedBytes\x122\n" +
-	"\x15raw_reclaimable_bytes\x18\x1e \x01(\x03R\x13rawReclaimableBytes\"w\n" +
+	"\x15raw_reclaimable_bytes\x18\x1e \x01(\x03R\x13rawReclaimableBytes\x125\n" +
+	"\n" +
+	"encryption\x18\xa0\x01 \x01(\v2\x14.atoll.v1.EncryptionR\n" +
+	"encryption\"w\n" +
 	"\aProblem\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x16\n" +
@@ -11898,8 +12418,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x03R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xf3\n" +
-	"\n" +
+	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\x94\v\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -11946,7 +12465,10 @@ const file_atoll_proto_rawDesc = "" +
 	"\vquota_bytes\x18! \x01(\x03R\n" +
 	"quotaBytes\x12\x16\n" +
 	"\x06server\x18\" \x01(\tR\x06server\x126\n" +
-	"\vattachments\x18# \x03(\v2\x14.atoll.v1.AttachmentR\vattachments\x1a=\n" +
+	"\vattachments\x18# \x03(\v2\x14.atoll.v1.AttachmentR\vattachments\x12\x1f\n" +
+	"\n" +
+	"encryption\x18\xa0\x01 \x01(\tR\n" +
+	"encryption\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -12668,7 +13190,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0fGetMediumHealth\x12 .atoll.v1.GetMediumHealthRequest\x1a!.atoll.v1.GetMediumHealthResponse\x12J\n" +
 	"\vListClients\x12\x1c.atoll.v1.ListClientsRequest\x1a\x1d.atoll.v1.ListClientsResponse\x12A\n" +
 	"\bListKeys\x12\x19.atoll.v1.ListKeysRequest\x1a\x1a.atoll.v1.ListKeysResponse\x12;\n" +
-	"\x06GetKey\x12\x17.atoll.v1.GetKeyRequest\x1a\x18.atoll.v1.GetKeyResponse2\x8a\x01\n" +
+	"\x06GetKey\x12\x17.atoll.v1.GetKeyRequest\x1a\x18.atoll.v1.GetKeyResponse2\xb5\x02\n" +
+	"\x11EncryptionService\x12P\n" +
+	"\rGetEncryption\x12\x1e.atoll.v1.GetEncryptionRequest\x1a\x1f.atoll.v1.GetEncryptionResponse\x12D\n" +
+	"\tRotateKey\x12\x1a.atoll.v1.RotateKeyRequest\x1a\x1b.atoll.v1.RotateKeyResponse\x12G\n" +
+	"\n" +
+	"ReloadKeys\x12\x1b.atoll.v1.ReloadKeysRequest\x1a\x1c.atoll.v1.ReloadKeysResponse\x12?\n" +
+	"\rEncryptVolume\x12\x1e.atoll.v1.EncryptVolumeRequest\x1a\x0e.atoll.v1.Task2\x8a\x01\n" +
 	"\vDemoService\x12;\n" +
 	"\x06Inject\x12\x17.atoll.v1.InjectRequest\x1a\x18.atoll.v1.InjectResponse\x12>\n" +
 	"\aAddNode\x12\x18.atoll.v1.AddNodeRequest\x1a\x19.atoll.v1.AddNodeResponseB:Z8github.com/atollstore/atoll/internal/api/atollv1;atollv1b\x06proto3"
@@ -12685,489 +13213,509 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 186)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 195)
 var file_atoll_proto_goTypes = []any{
-	(*ErrorDetail)(nil),               // 0: atoll.v1.ErrorDetail
-	(*GetStatusRequest)(nil),          // 1: atoll.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),         // 2: atoll.v1.GetStatusResponse
-	(*Problem)(nil),                   // 3: atoll.v1.Problem
-	(*Repair)(nil),                    // 4: atoll.v1.Repair
-	(*Scrub)(nil),                     // 5: atoll.v1.Scrub
-	(*KeptMedium)(nil),                // 6: atoll.v1.KeptMedium
-	(*Process)(nil),                   // 7: atoll.v1.Process
-	(*ListNodesRequest)(nil),          // 8: atoll.v1.ListNodesRequest
-	(*ListNodesResponse)(nil),         // 9: atoll.v1.ListNodesResponse
-	(*Node)(nil),                      // 10: atoll.v1.Node
-	(*NodeMove)(nil),                  // 11: atoll.v1.NodeMove
-	(*SetNodeRequest)(nil),            // 12: atoll.v1.SetNodeRequest
-	(*AddDiskRequest)(nil),            // 13: atoll.v1.AddDiskRequest
-	(*GetConfigRequest)(nil),          // 14: atoll.v1.GetConfigRequest
-	(*GetConfigResponse)(nil),         // 15: atoll.v1.GetConfigResponse
-	(*Setting)(nil),                   // 16: atoll.v1.Setting
-	(*ParseQuantityRequest)(nil),      // 17: atoll.v1.ParseQuantityRequest
-	(*ParseQuantityResponse)(nil),     // 18: atoll.v1.ParseQuantityResponse
-	(*DiagnoseRequest)(nil),           // 19: atoll.v1.DiagnoseRequest
-	(*DiagnoseResponse)(nil),          // 20: atoll.v1.DiagnoseResponse
-	(*Finding)(nil),                   // 21: atoll.v1.Finding
-	(*CreateTokenRequest)(nil),        // 22: atoll.v1.CreateTokenRequest
-	(*CreateTokenResponse)(nil),       // 23: atoll.v1.CreateTokenResponse
-	(*JoinRequest)(nil),               // 24: atoll.v1.JoinRequest
-	(*JoinResponse)(nil),              // 25: atoll.v1.JoinResponse
-	(*ListControllersRequest)(nil),    // 26: atoll.v1.ListControllersRequest
-	(*ListControllersResponse)(nil),   // 27: atoll.v1.ListControllersResponse
-	(*Controller)(nil),                // 28: atoll.v1.Controller
-	(*AddControllerRequest)(nil),      // 29: atoll.v1.AddControllerRequest
-	(*RemoveControllerRequest)(nil),   // 30: atoll.v1.RemoveControllerRequest
-	(*TakeOfficeRequest)(nil),         // 31: atoll.v1.TakeOfficeRequest
-	(*TakeOfficeResponse)(nil),        // 32: atoll.v1.TakeOfficeResponse
-	(*LeaveOfficeRequest)(nil),        // 33: atoll.v1.LeaveOfficeRequest
-	(*LeaveOfficeResponse)(nil),       // 34: atoll.v1.LeaveOfficeResponse
-	(*RenewCertificateRequest)(nil),   // 35: atoll.v1.RenewCertificateRequest
-	(*RenewCertificateResponse)(nil),  // 36: atoll.v1.RenewCertificateResponse
-	(*ListCertificatesRequest)(nil),   // 37: atoll.v1.ListCertificatesRequest
-	(*ListCertificatesResponse)(nil),  // 38: atoll.v1.ListCertificatesResponse
-	(*Authority)(nil),                 // 39: atoll.v1.Authority
-	(*ReplaceAuthorityRequest)(nil),   // 40: atoll.v1.ReplaceAuthorityRequest
-	(*ShareAuthorityRequest)(nil),     // 41: atoll.v1.ShareAuthorityRequest
-	(*ShareAuthorityResponse)(nil),    // 42: atoll.v1.ShareAuthorityResponse
-	(*Certificate)(nil),               // 43: atoll.v1.Certificate
-	(*RevokeCertificateRequest)(nil),  // 44: atoll.v1.RevokeCertificateRequest
-	(*ListTokensRequest)(nil),         // 45: atoll.v1.ListTokensRequest
-	(*ListTokensResponse)(nil),        // 46: atoll.v1.ListTokensResponse
-	(*Token)(nil),                     // 47: atoll.v1.Token
-	(*RevokeTokenRequest)(nil),        // 48: atoll.v1.RevokeTokenRequest
-	(*RevokeTokenResponse)(nil),       // 49: atoll.v1.RevokeTokenResponse
-	(*BackupClusterRequest)(nil),      // 50: atoll.v1.BackupClusterRequest
-	(*BackupClusterResponse)(nil),     // 51: atoll.v1.BackupClusterResponse
-	(*Event)(nil),                     // 52: atoll.v1.Event
-	(*ListEventsRequest)(nil),         // 53: atoll.v1.ListEventsRequest
-	(*GetLoadRequest)(nil),            // 54: atoll.v1.GetLoadRequest
-	(*GetLoadResponse)(nil),           // 55: atoll.v1.GetLoadResponse
-	(*MediumLoad)(nil),                // 56: atoll.v1.MediumLoad
-	(*OperationLoad)(nil),             // 57: atoll.v1.OperationLoad
-	(*NodeLoad)(nil),                  // 58: atoll.v1.NodeLoad
-	(*Volume)(nil),                    // 59: atoll.v1.Volume
-	(*Attachment)(nil),                // 60: atoll.v1.Attachment
-	(*AttachVolumeRequest)(nil),       // 61: atoll.v1.AttachVolumeRequest
-	(*AttachVolumeResponse)(nil),      // 62: atoll.v1.AttachVolumeResponse
-	(*FenceVolumeRequest)(nil),        // 63: atoll.v1.FenceVolumeRequest
-	(*FenceVolumeResponse)(nil),       // 64: atoll.v1.FenceVolumeResponse
-	(*CreateVolumeRequest)(nil),       // 65: atoll.v1.CreateVolumeRequest
-	(*SetRedundancyRequest)(nil),      // 66: atoll.v1.SetRedundancyRequest
-	(*RecoverVolumeRequest)(nil),      // 67: atoll.v1.RecoverVolumeRequest
-	(*MoveVolumeRequest)(nil),         // 68: atoll.v1.MoveVolumeRequest
-	(*ListVolumesRequest)(nil),        // 69: atoll.v1.ListVolumesRequest
-	(*CountMediaRequest)(nil),         // 70: atoll.v1.CountMediaRequest
-	(*CountMediaResponse)(nil),        // 71: atoll.v1.CountMediaResponse
-	(*ListVolumesResponse)(nil),       // 72: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),          // 73: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),       // 74: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),       // 75: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),      // 76: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),        // 77: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),       // 78: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                   // 79: atoll.v1.Version
-	(*CreateVersionRequest)(nil),      // 80: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),     // 81: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),          // 82: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),         // 83: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),        // 84: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),       // 85: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),      // 86: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),      // 87: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),      // 88: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),     // 89: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),     // 90: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),     // 91: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),    // 92: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),       // 93: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),            // 94: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),       // 95: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),      // 96: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                     // 97: atoll.v1.Child
-	(*DiffRequest)(nil),               // 98: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),              // 99: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                 // 100: atoll.v1.KeyChange
-	(*Extent)(nil),                    // 101: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),        // 102: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),       // 103: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),        // 104: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),       // 105: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),       // 106: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),        // 107: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),       // 108: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),         // 109: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),        // 110: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                     // 111: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),      // 112: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),    // 113: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),   // 114: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),      // 115: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),     // 116: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),           // 117: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),             // 118: atoll.v1.RenameRequest
-	(*ChangeOwnerRequest)(nil),        // 119: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),      // 120: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                    // 121: atoll.v1.Limits
-	(*Limit)(nil),                     // 122: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),           // 123: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                     // 124: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),          // 125: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),                // 126: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),        // 127: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),          // 128: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),         // 129: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),       // 130: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),         // 131: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),        // 132: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                      // 133: atoll.v1.User
-	(*CreateUserRequest)(nil),         // 134: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),          // 135: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),         // 136: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),         // 137: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),       // 138: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),        // 139: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),       // 140: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),         // 141: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),        // 142: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                      // 143: atoll.v1.Task
-	(*ListTasksRequest)(nil),          // 144: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),         // 145: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),            // 146: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),         // 147: atoll.v1.CancelTaskRequest
-	(*MountRequest)(nil),              // 148: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 149: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 150: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 151: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 152: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 153: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 154: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 155: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 156: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 157: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 158: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 159: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 160: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 161: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 162: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 163: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 164: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 165: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 166: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 167: atoll.v1.Client
-	(*ListKeysRequest)(nil),           // 168: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 169: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 170: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 171: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 172: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 173: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 174: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 175: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 176: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 177: atoll.v1.AddNodeResponse
-	nil,                               // 178: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 179: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 180: atoll.v1.Version.PropertiesEntry
-	nil,                               // 181: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 182: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 183: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 184: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 185: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 186: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 187: google.protobuf.Duration
+	(*Encryption)(nil),                // 0: atoll.v1.Encryption
+	(*GetEncryptionRequest)(nil),      // 1: atoll.v1.GetEncryptionRequest
+	(*GetEncryptionResponse)(nil),     // 2: atoll.v1.GetEncryptionResponse
+	(*PlaintextMedium)(nil),           // 3: atoll.v1.PlaintextMedium
+	(*RotateKeyRequest)(nil),          // 4: atoll.v1.RotateKeyRequest
+	(*RotateKeyResponse)(nil),         // 5: atoll.v1.RotateKeyResponse
+	(*ReloadKeysRequest)(nil),         // 6: atoll.v1.ReloadKeysRequest
+	(*ReloadKeysResponse)(nil),        // 7: atoll.v1.ReloadKeysResponse
+	(*EncryptVolumeRequest)(nil),      // 8: atoll.v1.EncryptVolumeRequest
+	(*ErrorDetail)(nil),               // 9: atoll.v1.ErrorDetail
+	(*GetStatusRequest)(nil),          // 10: atoll.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),         // 11: atoll.v1.GetStatusResponse
+	(*Problem)(nil),                   // 12: atoll.v1.Problem
+	(*Repair)(nil),                    // 13: atoll.v1.Repair
+	(*Scrub)(nil),                     // 14: atoll.v1.Scrub
+	(*KeptMedium)(nil),                // 15: atoll.v1.KeptMedium
+	(*Process)(nil),                   // 16: atoll.v1.Process
+	(*ListNodesRequest)(nil),          // 17: atoll.v1.ListNodesRequest
+	(*ListNodesResponse)(nil),         // 18: atoll.v1.ListNodesResponse
+	(*Node)(nil),                      // 19: atoll.v1.Node
+	(*NodeMove)(nil),                  // 20: atoll.v1.NodeMove
+	(*SetNodeRequest)(nil),            // 21: atoll.v1.SetNodeRequest
+	(*AddDiskRequest)(nil),            // 22: atoll.v1.AddDiskRequest
+	(*GetConfigRequest)(nil),          // 23: atoll.v1.GetConfigRequest
+	(*GetConfigResponse)(nil),         // 24: atoll.v1.GetConfigResponse
+	(*Setting)(nil),                   // 25: atoll.v1.Setting
+	(*ParseQuantityRequest)(nil),      // 26: atoll.v1.ParseQuantityRequest
+	(*ParseQuantityResponse)(nil),     // 27: atoll.v1.ParseQuantityResponse
+	(*DiagnoseRequest)(nil),           // 28: atoll.v1.DiagnoseRequest
+	(*DiagnoseResponse)(nil),          // 29: atoll.v1.DiagnoseResponse
+	(*Finding)(nil),                   // 30: atoll.v1.Finding
+	(*CreateTokenRequest)(nil),        // 31: atoll.v1.CreateTokenRequest
+	(*CreateTokenResponse)(nil),       // 32: atoll.v1.CreateTokenResponse
+	(*JoinRequest)(nil),               // 33: atoll.v1.JoinRequest
+	(*JoinResponse)(nil),              // 34: atoll.v1.JoinResponse
+	(*ListControllersRequest)(nil),    // 35: atoll.v1.ListControllersRequest
+	(*ListControllersResponse)(nil),   // 36: atoll.v1.ListControllersResponse
+	(*Controller)(nil),                // 37: atoll.v1.Controller
+	(*AddControllerRequest)(nil),      // 38: atoll.v1.AddControllerRequest
+	(*RemoveControllerRequest)(nil),   // 39: atoll.v1.RemoveControllerRequest
+	(*TakeOfficeRequest)(nil),         // 40: atoll.v1.TakeOfficeRequest
+	(*TakeOfficeResponse)(nil),        // 41: atoll.v1.TakeOfficeResponse
+	(*LeaveOfficeRequest)(nil),        // 42: atoll.v1.LeaveOfficeRequest
+	(*LeaveOfficeResponse)(nil),       // 43: atoll.v1.LeaveOfficeResponse
+	(*RenewCertificateRequest)(nil),   // 44: atoll.v1.RenewCertificateRequest
+	(*RenewCertificateResponse)(nil),  // 45: atoll.v1.RenewCertificateResponse
+	(*ListCertificatesRequest)(nil),   // 46: atoll.v1.ListCertificatesRequest
+	(*ListCertificatesResponse)(nil),  // 47: atoll.v1.ListCertificatesResponse
+	(*Authority)(nil),                 // 48: atoll.v1.Authority
+	(*ReplaceAuthorityRequest)(nil),   // 49: atoll.v1.ReplaceAuthorityRequest
+	(*ShareAuthorityRequest)(nil),     // 50: atoll.v1.ShareAuthorityRequest
+	(*ShareAuthorityResponse)(nil),    // 51: atoll.v1.ShareAuthorityResponse
+	(*Certificate)(nil),               // 52: atoll.v1.Certificate
+	(*RevokeCertificateRequest)(nil),  // 53: atoll.v1.RevokeCertificateRequest
+	(*ListTokensRequest)(nil),         // 54: atoll.v1.ListTokensRequest
+	(*ListTokensResponse)(nil),        // 55: atoll.v1.ListTokensResponse
+	(*Token)(nil),                     // 56: atoll.v1.Token
+	(*RevokeTokenRequest)(nil),        // 57: atoll.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil),       // 58: atoll.v1.RevokeTokenResponse
+	(*BackupClusterRequest)(nil),      // 59: atoll.v1.BackupClusterRequest
+	(*BackupClusterResponse)(nil),     // 60: atoll.v1.BackupClusterResponse
+	(*Event)(nil),                     // 61: atoll.v1.Event
+	(*ListEventsRequest)(nil),         // 62: atoll.v1.ListEventsRequest
+	(*GetLoadRequest)(nil),            // 63: atoll.v1.GetLoadRequest
+	(*GetLoadResponse)(nil),           // 64: atoll.v1.GetLoadResponse
+	(*MediumLoad)(nil),                // 65: atoll.v1.MediumLoad
+	(*OperationLoad)(nil),             // 66: atoll.v1.OperationLoad
+	(*NodeLoad)(nil),                  // 67: atoll.v1.NodeLoad
+	(*Volume)(nil),                    // 68: atoll.v1.Volume
+	(*Attachment)(nil),                // 69: atoll.v1.Attachment
+	(*AttachVolumeRequest)(nil),       // 70: atoll.v1.AttachVolumeRequest
+	(*AttachVolumeResponse)(nil),      // 71: atoll.v1.AttachVolumeResponse
+	(*FenceVolumeRequest)(nil),        // 72: atoll.v1.FenceVolumeRequest
+	(*FenceVolumeResponse)(nil),       // 73: atoll.v1.FenceVolumeResponse
+	(*CreateVolumeRequest)(nil),       // 74: atoll.v1.CreateVolumeRequest
+	(*SetRedundancyRequest)(nil),      // 75: atoll.v1.SetRedundancyRequest
+	(*RecoverVolumeRequest)(nil),      // 76: atoll.v1.RecoverVolumeRequest
+	(*MoveVolumeRequest)(nil),         // 77: atoll.v1.MoveVolumeRequest
+	(*ListVolumesRequest)(nil),        // 78: atoll.v1.ListVolumesRequest
+	(*CountMediaRequest)(nil),         // 79: atoll.v1.CountMediaRequest
+	(*CountMediaResponse)(nil),        // 80: atoll.v1.CountMediaResponse
+	(*ListVolumesResponse)(nil),       // 81: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),          // 82: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),       // 83: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),       // 84: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),      // 85: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),        // 86: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),       // 87: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                   // 88: atoll.v1.Version
+	(*CreateVersionRequest)(nil),      // 89: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),     // 90: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),          // 91: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),         // 92: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),        // 93: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),       // 94: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),      // 95: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),      // 96: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),      // 97: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),     // 98: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),     // 99: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),     // 100: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),    // 101: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),       // 102: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),            // 103: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),       // 104: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),      // 105: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                     // 106: atoll.v1.Child
+	(*DiffRequest)(nil),               // 107: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),              // 108: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                 // 109: atoll.v1.KeyChange
+	(*Extent)(nil),                    // 110: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),        // 111: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),       // 112: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),        // 113: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),       // 114: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),       // 115: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),        // 116: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),       // 117: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),         // 118: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),        // 119: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                     // 120: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),      // 121: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),    // 122: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),   // 123: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),      // 124: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),     // 125: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),           // 126: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),             // 127: atoll.v1.RenameRequest
+	(*ChangeOwnerRequest)(nil),        // 128: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),      // 129: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                    // 130: atoll.v1.Limits
+	(*Limit)(nil),                     // 131: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),           // 132: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                     // 133: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),          // 134: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),                // 135: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),        // 136: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),          // 137: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),         // 138: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),       // 139: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),         // 140: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),        // 141: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                      // 142: atoll.v1.User
+	(*CreateUserRequest)(nil),         // 143: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),          // 144: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),         // 145: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),         // 146: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),       // 147: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),        // 148: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),       // 149: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),         // 150: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),        // 151: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                      // 152: atoll.v1.Task
+	(*ListTasksRequest)(nil),          // 153: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),         // 154: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),            // 155: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),         // 156: atoll.v1.CancelTaskRequest
+	(*MountRequest)(nil),              // 157: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 158: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 159: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 160: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 161: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 162: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 163: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 164: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 165: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 166: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 167: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 168: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 169: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 170: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 171: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 172: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 173: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 174: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 175: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 176: atoll.v1.Client
+	(*ListKeysRequest)(nil),           // 177: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 178: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 179: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 180: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 181: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 182: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 183: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 184: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 185: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 186: atoll.v1.AddNodeResponse
+	nil,                               // 187: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 188: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 189: atoll.v1.Version.PropertiesEntry
+	nil,                               // 190: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 191: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 192: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 193: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 194: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 195: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 196: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
-	7,   // 0: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	186, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
-	4,   // 2: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
-	5,   // 3: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
-	6,   // 4: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
-	3,   // 5: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
-	187, // 6: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	186, // 7: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	186, // 8: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
-	10,  // 9: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	187, // 10: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	186, // 11: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
-	11,  // 12: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
-	16,  // 13: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	187, // 14: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
-	21,  // 15: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	187, // 16: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	186, // 17: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
-	28,  // 18: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
-	43,  // 19: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
-	39,  // 20: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	186, // 21: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	186, // 22: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	187, // 23: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	186, // 24: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	186, // 25: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
-	47,  // 26: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	186, // 27: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	186, // 28: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	186, // 29: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	186, // 30: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	186, // 31: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
-	56,  // 32: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
-	58,  // 33: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
-	57,  // 34: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	187, // 35: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	187, // 36: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	186, // 37: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	178, // 38: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	121, // 39: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	186, // 40: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	60,  // 41: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	186, // 42: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
-	60,  // 43: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	60,  // 44: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	179, // 45: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	121, // 46: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	59,  // 47: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
-	59,  // 48: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	186, // 49: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	186, // 50: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	180, // 51: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	181, // 52: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	79,  // 53: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	80,  // 54: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	79,  // 55: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	79,  // 56: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	79,  // 57: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	79,  // 58: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	182, // 59: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	97,  // 60: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	101, // 61: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	100, // 62: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	183, // 63: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	186, // 64: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	184, // 65: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	111, // 66: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	185, // 67: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	122, // 68: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	122, // 69: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	122, // 70: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	122, // 71: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	122, // 72: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	122, // 73: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	121, // 74: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	186, // 75: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	186, // 76: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	186, // 77: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	186, // 78: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	126, // 79: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	186, // 80: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	186, // 81: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	133, // 82: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	187, // 83: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	186, // 84: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	186, // 85: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	186, // 86: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	143, // 87: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	149, // 88: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	187, // 89: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	186, // 90: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	186, // 91: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	187, // 92: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	156, // 93: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	186, // 94: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	157, // 95: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	157, // 96: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	157, // 97: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	157, // 98: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	157, // 99: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	186, // 100: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	3,   // 101: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	164, // 102: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	167, // 103: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	186, // 104: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	170, // 105: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	186, // 106: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	170, // 107: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	173, // 108: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	186, // 109: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	173, // 110: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	187, // 111: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	1,   // 112: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	8,   // 113: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	12,  // 114: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	13,  // 115: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	14,  // 116: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	19,  // 117: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	22,  // 118: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	24,  // 119: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	17,  // 120: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	26,  // 121: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	29,  // 122: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	30,  // 123: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	31,  // 124: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	33,  // 125: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	35,  // 126: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	37,  // 127: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	44,  // 128: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	40,  // 129: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	41,  // 130: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	45,  // 131: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	48,  // 132: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	50,  // 133: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	53,  // 134: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	54,  // 135: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	65,  // 136: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	69,  // 137: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	73,  // 138: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	70,  // 139: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	74,  // 140: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	75,  // 141: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	77,  // 142: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	66,  // 143: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	67,  // 144: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	68,  // 145: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	61,  // 146: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	63,  // 147: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	80,  // 148: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	82,  // 149: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	84,  // 150: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	85,  // 151: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	87,  // 152: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	88,  // 153: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	90,  // 154: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	91,  // 155: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	93,  // 156: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	94,  // 157: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	95,  // 158: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	98,  // 159: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	102, // 160: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	104, // 161: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	106, // 162: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	107, // 163: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	109, // 164: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	112, // 165: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	113, // 166: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	115, // 167: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	117, // 168: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	118, // 169: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	119, // 170: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	120, // 171: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	125, // 172: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	123, // 173: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	127, // 174: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	128, // 175: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	130, // 176: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	131, // 177: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	134, // 178: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	135, // 179: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	137, // 180: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	141, // 181: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	138, // 182: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	139, // 183: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	144, // 184: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	146, // 185: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	147, // 186: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	148, // 187: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	150, // 188: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	152, // 189: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	154, // 190: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	158, // 191: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	160, // 192: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	162, // 193: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	165, // 194: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	168, // 195: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	171, // 196: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	174, // 197: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	176, // 198: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	2,   // 199: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	9,   // 200: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	10,  // 201: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	10,  // 202: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	15,  // 203: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	20,  // 204: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	23,  // 205: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	25,  // 206: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	18,  // 207: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	27,  // 208: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	27,  // 209: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	27,  // 210: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	32,  // 211: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	34,  // 212: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	36,  // 213: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	38,  // 214: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	43,  // 215: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	38,  // 216: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	42,  // 217: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	46,  // 218: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	49,  // 219: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	51,  // 220: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	52,  // 221: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	55,  // 222: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	59,  // 223: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	72,  // 224: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	59,  // 225: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	71,  // 226: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	59,  // 227: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	76,  // 228: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	78,  // 229: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	59,  // 230: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	59,  // 231: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	59,  // 232: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	62,  // 233: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	64,  // 234: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	81,  // 235: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	83,  // 236: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	81,  // 237: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	86,  // 238: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	79,  // 239: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	89,  // 240: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	79,  // 241: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	92,  // 242: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	59,  // 243: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	143, // 244: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	96,  // 245: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	99,  // 246: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	103, // 247: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	105, // 248: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	79,  // 249: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	108, // 250: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	110, // 251: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	111, // 252: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	114, // 253: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	116, // 254: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	111, // 255: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	111, // 256: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	111, // 257: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	111, // 258: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	121, // 259: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	124, // 260: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	126, // 261: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	129, // 262: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	111, // 263: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	132, // 264: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	133, // 265: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	136, // 266: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	133, // 267: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	142, // 268: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	133, // 269: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	140, // 270: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	145, // 271: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	143, // 272: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	143, // 273: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	149, // 274: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	151, // 275: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	153, // 276: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	155, // 277: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	159, // 278: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	161, // 279: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	163, // 280: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	166, // 281: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	169, // 282: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	172, // 283: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	175, // 284: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	177, // 285: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	199, // [199:286] is the sub-list for method output_type
-	112, // [112:199] is the sub-list for method input_type
-	112, // [112:112] is the sub-list for extension type_name
-	112, // [112:112] is the sub-list for extension extendee
-	0,   // [0:112] is the sub-list for field type_name
+	0,   // 0: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
+	3,   // 1: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
+	16,  // 2: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
+	195, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	13,  // 4: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
+	14,  // 5: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
+	15,  // 6: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
+	12,  // 7: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
+	0,   // 8: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
+	196, // 9: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	195, // 10: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	195, // 11: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	19,  // 12: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
+	196, // 13: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	195, // 14: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	20,  // 15: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
+	25,  // 16: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
+	196, // 17: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	30,  // 18: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
+	196, // 19: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	195, // 20: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	37,  // 21: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
+	52,  // 22: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
+	48,  // 23: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
+	195, // 24: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	195, // 25: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	196, // 26: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	195, // 27: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	195, // 28: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	56,  // 29: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
+	195, // 30: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	195, // 31: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	195, // 32: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	195, // 33: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	195, // 34: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	65,  // 35: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
+	67,  // 36: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
+	66,  // 37: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
+	196, // 38: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	196, // 39: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	195, // 40: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	187, // 41: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	130, // 42: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	195, // 43: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	69,  // 44: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
+	195, // 45: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	69,  // 46: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	69,  // 47: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	188, // 48: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	130, // 49: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	68,  // 50: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	68,  // 51: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	195, // 52: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	195, // 53: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	189, // 54: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	190, // 55: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	88,  // 56: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	89,  // 57: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	88,  // 58: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	88,  // 59: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	88,  // 60: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	88,  // 61: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	191, // 62: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	106, // 63: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	110, // 64: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	109, // 65: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	192, // 66: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	195, // 67: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	193, // 68: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	120, // 69: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	194, // 70: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	131, // 71: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	131, // 72: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	131, // 73: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	131, // 74: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	131, // 75: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	131, // 76: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	130, // 77: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	195, // 78: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	195, // 79: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	195, // 80: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	195, // 81: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	135, // 82: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	195, // 83: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	195, // 84: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	142, // 85: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	196, // 86: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	195, // 87: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	195, // 88: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	195, // 89: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	152, // 90: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	158, // 91: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	196, // 92: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	195, // 93: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	195, // 94: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	196, // 95: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	165, // 96: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	195, // 97: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	166, // 98: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	166, // 99: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	166, // 100: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	166, // 101: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	166, // 102: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	195, // 103: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	12,  // 104: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	173, // 105: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	176, // 106: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	195, // 107: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	179, // 108: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	195, // 109: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	179, // 110: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	182, // 111: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	195, // 112: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	182, // 113: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	196, // 114: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 115: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 116: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 117: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 118: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 119: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 120: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 121: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 122: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 123: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 124: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 125: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 126: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 127: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 128: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 129: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 130: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 131: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 132: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 133: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 134: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 135: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 136: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 137: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 138: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	74,  // 139: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	78,  // 140: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	82,  // 141: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	79,  // 142: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	83,  // 143: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	84,  // 144: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	86,  // 145: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	75,  // 146: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	76,  // 147: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	77,  // 148: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 149: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 150: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	89,  // 151: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	91,  // 152: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	93,  // 153: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	94,  // 154: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	96,  // 155: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	97,  // 156: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	99,  // 157: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	100, // 158: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	102, // 159: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	103, // 160: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	104, // 161: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	107, // 162: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	111, // 163: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	113, // 164: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	115, // 165: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	116, // 166: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	118, // 167: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	121, // 168: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	122, // 169: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	124, // 170: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	126, // 171: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	127, // 172: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	128, // 173: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	129, // 174: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	134, // 175: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	132, // 176: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	136, // 177: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	137, // 178: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	139, // 179: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	140, // 180: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	143, // 181: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	144, // 182: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	146, // 183: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	150, // 184: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	147, // 185: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	148, // 186: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	153, // 187: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	155, // 188: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	156, // 189: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	157, // 190: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	159, // 191: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	161, // 192: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	163, // 193: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	167, // 194: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	169, // 195: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	171, // 196: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	174, // 197: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	177, // 198: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	180, // 199: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 200: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 201: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 202: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 203: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	183, // 204: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	185, // 205: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 206: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 207: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 208: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 209: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 210: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 211: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 212: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 213: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 214: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 215: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 216: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 217: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 218: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 219: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 220: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 221: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 222: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 223: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 224: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 225: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 226: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 227: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 228: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 229: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 230: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	81,  // 231: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 232: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	80,  // 233: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 234: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	85,  // 235: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	87,  // 236: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 237: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 238: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 239: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 240: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 241: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	90,  // 242: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	92,  // 243: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	90,  // 244: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	95,  // 245: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	88,  // 246: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	98,  // 247: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	88,  // 248: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	101, // 249: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 250: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	152, // 251: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	105, // 252: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	108, // 253: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	112, // 254: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	114, // 255: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	88,  // 256: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	117, // 257: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	119, // 258: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	120, // 259: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	123, // 260: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	125, // 261: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	120, // 262: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	120, // 263: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	120, // 264: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	120, // 265: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	130, // 266: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	133, // 267: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	135, // 268: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	138, // 269: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	120, // 270: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	141, // 271: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	142, // 272: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	145, // 273: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	142, // 274: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	151, // 275: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	142, // 276: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	149, // 277: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	154, // 278: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	152, // 279: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	152, // 280: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	158, // 281: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	160, // 282: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	162, // 283: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	164, // 284: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	168, // 285: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	170, // 286: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	172, // 287: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	175, // 288: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	178, // 289: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	181, // 290: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 291: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 292: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 293: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	152, // 294: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	184, // 295: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	186, // 296: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	206, // [206:297] is the sub-list for method output_type
+	115, // [115:206] is the sub-list for method input_type
+	115, // [115:115] is the sub-list for extension type_name
+	115, // [115:115] is the sub-list for extension extendee
+	0,   // [0:115] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -13175,21 +13723,21 @@ func file_atoll_proto_init() {
 	if File_atoll_proto != nil {
 		return
 	}
-	file_atoll_proto_msgTypes[17].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[59].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[87].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[111].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[137].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[163].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[26].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[68].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[96].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[120].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[146].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[172].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   186,
+			NumMessages:   195,
 			NumExtensions: 0,
-			NumServices:   11,
+			NumServices:   12,
 		},
 		GoTypes:           file_atoll_proto_goTypes,
 		DependencyIndexes: file_atoll_proto_depIdxs,

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -19,6 +20,8 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
+	"github.com/atollstore/atoll/internal/crypt/crypttest"
 	"github.com/atollstore/atoll/internal/host/hosttest"
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/medium"
@@ -31,6 +34,8 @@ import (
 // concurrently; tests fail at once when one of them cannot do its work.
 type Cluster struct {
 	Memory *kv.Memory
+	// Ledger sees what is encrypted; the test fails at its end if a key stream was used twice.
+	Ledger crypttest.Ledger
 
 	t       testing.TB
 	id      atoll.UUID
@@ -39,9 +44,10 @@ type Cluster struct {
 	session *catalog.Session // on which the nodes hang
 	nodes   []*member
 	owners  []*Owner
-	limit   int64         // bytes that each node may use; 0 all
-	stop    chan struct{} // ends the reports
-	slow    atomic.Int64  // delay of the catalog, one way
+	limit   int64          // bytes that each node may use; 0 all
+	keys    *crypt.Keyring // of new owners
+	stop    chan struct{}  // ends the reports
+	slow    atomic.Int64   // delay of the catalog, one way
 	wg      sync.WaitGroup
 }
 
@@ -73,7 +79,20 @@ func NewCluster(t testing.TB, n int) *Cluster {
 		c.add(i)
 	}
 	t.Cleanup(c.Close)
+	if os.Getenv("ATOLL_ENCRYPTED") != "" {
+		c.Encrypt()
+	}
 	return c
+}
+
+// KeyName is the name of the cluster key that Encrypt uses, for package crypttest.
+const KeyName = "cluster"
+
+// Encrypt gives a cluster key to the owners that are started from now on, and returns it.
+func (c *Cluster) Encrypt() *crypt.Keyring {
+	c.must("raise the level", c.admin.RaiseLevel(context.Background(), catalog.LevelEncryption))
+	c.keys = c.Ledger.Keyring(KeyName)
+	return c.keys
 }
 
 func (c *Cluster) must(what string, err error) {
@@ -245,6 +264,9 @@ func (c *Cluster) NewSession() {
 func (c *Cluster) Close() {
 	if c.session != nil {
 		close(c.stop)
+		if err := c.Ledger.Err(); err != nil {
+			c.t.Error(err)
+		}
 	}
 	for _, o := range c.owners {
 		o.Close()
@@ -273,6 +295,7 @@ type Owner struct {
 	Nodes   *stream.Nodes
 	// Follows has the process open another session when one is lost, as servers do.
 	Follows bool
+	Keys    *crypt.Keyring
 
 	c      *Cluster
 	dead   atomic.Bool // cut off: nothing it does has an effect or an answer
@@ -283,7 +306,7 @@ type Owner struct {
 // Owner starts another process.
 func (c *Cluster) Owner(name string) *Owner {
 	c.t.Helper()
-	o := &Owner{Name: name, c: c}
+	o := &Owner{Name: name, Keys: c.keys, c: c}
 	ctx := context.Background()
 	var err error
 	o.Catalog, err = catalog.Open(ctx, c.Memory.Client(name), c.log.With("process", name))
@@ -302,7 +325,7 @@ func (c *Cluster) Owner(name string) *Owner {
 func (o *Owner) Options() medium.Options {
 	opts := medium.Options{
 		Catalog: o.Catalog, Nodes: o.Nodes, Session: o.Session, Log: o.c.log.With("process", o.Name),
-		Grace: 100 * time.Millisecond, Sweep: time.Second,
+		Grace: 100 * time.Millisecond, Sweep: time.Second, Keys: o.Keys,
 	}
 	if o.Follows {
 		opts.Next = o.next

@@ -3,6 +3,7 @@ package volume
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
@@ -21,7 +22,7 @@ func (v *Volume) Flatten(ctx context.Context, progress func(done, total int64)) 
 		return nil
 	}
 	for try := 0; ; try++ {
-		err := v.flatten(ctx, progress)
+		err := v.flatten(ctx, v.base, progress)
 		if err == nil {
 			break
 		}
@@ -36,7 +37,9 @@ func (v *Volume) Flatten(ctx context.Context, progress func(done, total int64)) 
 	return v.serving(ctx, "flatten")
 }
 
-func (v *Volume) flatten(ctx context.Context, progress func(done, total int64)) error {
+// flatten writes again all that the present state has in segments below an ordinal, which is
+// v.base or higher.
+func (v *Volume) flatten(ctx context.Context, below atoll.Ordinal, progress func(done, total int64)) error {
 	era := v.era.Load()
 	buf := host.Alloc(fan * atoll.BlockSize)
 	defer func() { buf.Release() }()
@@ -45,7 +48,7 @@ func (v *Volume) flatten(ctx context.Context, progress func(done, total int64)) 
 		pages := v.pages.skip(p)
 		if pages == 0 {
 			pages = uint64(fan - p.slot())
-			if err := v.flattenLeaf(ctx, p, &buf); err != nil {
+			if err := v.flattenLeaf(ctx, p, below, &buf); err != nil {
 				return err
 			}
 		}
@@ -57,7 +60,7 @@ func (v *Volume) flatten(ctx context.Context, progress func(done, total int64)) 
 	if err := v.wb.flush(ctx); err != nil {
 		return err
 	}
-	if err := v.flattenNodes(ctx); err != nil {
+	if err := v.flattenNodes(ctx, below); err != nil {
 		return err
 	}
 	v.pages.mu.Lock()
@@ -69,9 +72,9 @@ func (v *Volume) flatten(ctx context.Context, progress func(done, total int64)) 
 	return nil
 }
 
-// flattenNodes has the nodes that are an ancestor's written anew, also those
+// flattenNodes has the nodes in segments below an ordinal written anew, also those
 // beyond the end, which are empty.
-func (v *Volume) flattenNodes(ctx context.Context) error {
+func (v *Volume) flattenNodes(ctx context.Context, below atoll.Ordinal) error {
 	m := v.pages
 	for ni := 0; ; {
 		m.mu.Lock()
@@ -79,7 +82,7 @@ func (v *Volume) flattenNodes(ctx context.Context) error {
 		case ni >= len(m.t.top):
 			m.mu.Unlock()
 			return nil
-		case m.t.top[ni].loc == 0 || m.t.top[ni].loc.Ordinal() >= v.base:
+		case m.t.top[ni].loc == 0 || m.t.top[ni].loc.Ordinal() >= below:
 			ni++
 		case m.t.top[ni].node != nil:
 			m.t.writableNode(uint32(ni))
@@ -97,7 +100,7 @@ func (v *Volume) flattenNodes(ctx context.Context) error {
 
 // flattenLeaf copies the pages of the leaf that begins at page p. Pages that
 // are not in the log yet are written there anyway.
-func (v *Volume) flattenLeaf(ctx context.Context, p pageNo, buf **host.Buffer) error {
+func (v *Volume) flattenLeaf(ctx context.Context, p pageNo, below atoll.Ordinal, buf **host.Buffer) error {
 	r := pageRange{p, p + fan}
 	if err := v.locks.lock(ctx, r); err != nil {
 		return err
@@ -113,7 +116,13 @@ func (v *Volume) flattenLeaf(ctx context.Context, p pageNo, buf **host.Buffer) e
 	if err := v.pages.lookup(ctx, p, locs); err != nil {
 		return err
 	}
-	foreign := func(i int) bool { return locs[i] != 0 && locs[i].Ordinal() < v.base && !v.wb.holds(p+pageNo(i), 1) }
+	touch := -1 // a page that is written only so that its leaf is
+	if o := v.pages.leafOrdinal(p); o >= v.base && o < below {
+		touch = slices.IndexFunc(locs, func(loc atoll.Location) bool { return loc != 0 })
+	}
+	foreign := func(i int) bool {
+		return locs[i] != 0 && (locs[i].Ordinal() < below || i == touch) && !v.wb.holds(p+pageNo(i), 1)
+	}
 	for i := 0; i < len(locs); {
 		j := i
 		for j < len(locs) && foreign(j) {

@@ -322,8 +322,9 @@ func (v *Volume) replayEvent(ctx context.Context, r medium.Record) error {
 	if r.Blocks != 1 || len(r.CRCs) != 1 {
 		return fmt.Errorf("version record of %d blocks at %d:%d: %w", r.Blocks, r.Seg, r.Block, atoll.ErrCorrupt)
 	}
-	err := v.store.Read(ctx, r.Seg, r.Block, buf.Bytes())
-	if err == nil && segment.CRC(buf.Bytes()) != r.CRCs[0] {
+	var sum [1]uint32
+	err := v.store.ReadSums(ctx, r.Seg, r.Block, buf.Bytes(), sum[:])
+	if err == nil && sum[0] != r.CRCs[0] {
 		err = atoll.ErrCorrupt
 	}
 	var e *event

@@ -13,7 +13,6 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/segment"
 )
 
 // pageMap is the tree with its lock and the loading of what is not in memory.
@@ -208,8 +207,9 @@ func (m *pageMap) fetch(ctx context.Context, w want) (*host.Buffer, error) {
 		what = "node"
 	}
 	buf := host.Alloc(w.blocks() * atoll.BlockSize)
-	err := m.store.Read(ctx, w.loc.Ordinal(), w.loc.Block(), buf.Bytes())
-	if err == nil && !m.fits(w, buf.Bytes()) {
+	sums := make([]uint32, w.blocks())
+	err := m.store.ReadSums(ctx, w.loc.Ordinal(), w.loc.Block(), buf.Bytes(), sums)
+	if err == nil && !m.fits(w, sums[0]) {
 		err = atoll.ErrCorrupt
 	}
 	if err != nil {
@@ -265,15 +265,17 @@ func (m *pageMap) fetchRun(ctx context.Context, list []want, run []int, fn func(
 	first := list[run[0]]
 	size := first.blocks() * atoll.BlockSize
 	var all []byte
+	var sums []uint32
 	if len(run) > 1 {
 		buf := host.Alloc(len(run) * size)
 		defer buf.Release()
-		if m.store.Read(ctx, first.loc.Ordinal(), first.loc.Block(), buf.Bytes()) == nil {
+		sums = make([]uint32, len(run)*first.blocks())
+		if m.store.ReadSums(ctx, first.loc.Ordinal(), first.loc.Block(), buf.Bytes(), sums) == nil {
 			all = buf.Bytes()
 		}
 	}
 	for k, i := range run {
-		if all != nil && m.fits(list[i], all[k*size:][:size]) {
+		if all != nil && m.fits(list[i], sums[k*first.blocks()]) {
 			fn(i, all[k*size:][:size])
 			continue
 		}
@@ -287,13 +289,13 @@ func (m *pageMap) fetchRun(ctx context.Context, list []want, run []int, fn func(
 	return nil
 }
 
-// fits reports whether p is what w names.
-func (m *pageMap) fits(w want, p []byte) bool {
+// fits reports whether sum is that of the first block that w names.
+func (m *pageMap) fits(w want, sum uint32) bool {
 	key := uint64(leafKey)
 	if w.node {
 		key = nodeKey
 	}
-	return checkBits(segment.CRC(p[:atoll.BlockSize]), m.owner(w.loc), key|uint64(w.idx)) == w.loc.Check()
+	return checkBits(sum, m.owner(w.loc), key|uint64(w.idx)) == w.loc.Check()
 }
 
 // location builds the location of a block whose checksum is known.

@@ -54,6 +54,8 @@ const (
 	MountServiceName = "atoll.v1.MountService"
 	// InsightServiceName is the fully-qualified name of the InsightService service.
 	InsightServiceName = "atoll.v1.InsightService"
+	// EncryptionServiceName is the fully-qualified name of the EncryptionService service.
+	EncryptionServiceName = "atoll.v1.EncryptionService"
 	// DemoServiceName is the fully-qualified name of the DemoService service.
 	DemoServiceName = "atoll.v1.DemoService"
 )
@@ -297,6 +299,18 @@ const (
 	InsightServiceListKeysProcedure = "/atoll.v1.InsightService/ListKeys"
 	// InsightServiceGetKeyProcedure is the fully-qualified name of the InsightService's GetKey RPC.
 	InsightServiceGetKeyProcedure = "/atoll.v1.InsightService/GetKey"
+	// EncryptionServiceGetEncryptionProcedure is the fully-qualified name of the EncryptionService's
+	// GetEncryption RPC.
+	EncryptionServiceGetEncryptionProcedure = "/atoll.v1.EncryptionService/GetEncryption"
+	// EncryptionServiceRotateKeyProcedure is the fully-qualified name of the EncryptionService's
+	// RotateKey RPC.
+	EncryptionServiceRotateKeyProcedure = "/atoll.v1.EncryptionService/RotateKey"
+	// EncryptionServiceReloadKeysProcedure is the fully-qualified name of the EncryptionService's
+	// ReloadKeys RPC.
+	EncryptionServiceReloadKeysProcedure = "/atoll.v1.EncryptionService/ReloadKeys"
+	// EncryptionServiceEncryptVolumeProcedure is the fully-qualified name of the EncryptionService's
+	// EncryptVolume RPC.
+	EncryptionServiceEncryptVolumeProcedure = "/atoll.v1.EncryptionService/EncryptVolume"
 	// DemoServiceInjectProcedure is the fully-qualified name of the DemoService's Inject RPC.
 	DemoServiceInjectProcedure = "/atoll.v1.DemoService/Inject"
 	// DemoServiceAddNodeProcedure is the fully-qualified name of the DemoService's AddNode RPC.
@@ -3129,6 +3143,164 @@ func (UnimplementedInsightServiceHandler) ListKeys(context.Context, *connect.Req
 
 func (UnimplementedInsightServiceHandler) GetKey(context.Context, *connect.Request[atollv1.GetKeyRequest]) (*connect.Response[atollv1.GetKeyResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.InsightService.GetKey is not implemented"))
+}
+
+// EncryptionServiceClient is a client for the atoll.v1.EncryptionService service.
+type EncryptionServiceClient interface {
+	// GetEncryption tells which cluster key is in use and which media hold plaintext.
+	GetEncryption(context.Context, *connect.Request[atollv1.GetEncryptionRequest]) (*connect.Response[atollv1.GetEncryptionResponse], error)
+	// RotateKey has every server read its keys again, makes the first one the cluster's key,
+	// and wraps the keys of all media with it. It answers within about 10 seconds.
+	RotateKey(context.Context, *connect.Request[atollv1.RotateKeyRequest]) (*connect.Response[atollv1.RotateKeyResponse], error)
+	// ReloadKeys has the answering server read its keys again. Servers call it to rotate.
+	ReloadKeys(context.Context, *connect.Request[atollv1.ReloadKeysRequest]) (*connect.Response[atollv1.ReloadKeysResponse], error)
+	// EncryptVolume encrypts a medium of any kind that holds plaintext, in the background.
+	EncryptVolume(context.Context, *connect.Request[atollv1.EncryptVolumeRequest]) (*connect.Response[atollv1.Task], error)
+}
+
+// NewEncryptionServiceClient constructs a client for the atoll.v1.EncryptionService service. By
+// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
+// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
+// connect.WithGRPC() or connect.WithGRPCWeb() options.
+//
+// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
+// http://api.acme.com or https://acme.com/grpc).
+func NewEncryptionServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) EncryptionServiceClient {
+	baseURL = strings.TrimRight(baseURL, "/")
+	encryptionServiceMethods := atollv1.File_atoll_proto.Services().ByName("EncryptionService").Methods()
+	return &encryptionServiceClient{
+		getEncryption: connect.NewClient[atollv1.GetEncryptionRequest, atollv1.GetEncryptionResponse](
+			httpClient,
+			baseURL+EncryptionServiceGetEncryptionProcedure,
+			connect.WithSchema(encryptionServiceMethods.ByName("GetEncryption")),
+			connect.WithClientOptions(opts...),
+		),
+		rotateKey: connect.NewClient[atollv1.RotateKeyRequest, atollv1.RotateKeyResponse](
+			httpClient,
+			baseURL+EncryptionServiceRotateKeyProcedure,
+			connect.WithSchema(encryptionServiceMethods.ByName("RotateKey")),
+			connect.WithClientOptions(opts...),
+		),
+		reloadKeys: connect.NewClient[atollv1.ReloadKeysRequest, atollv1.ReloadKeysResponse](
+			httpClient,
+			baseURL+EncryptionServiceReloadKeysProcedure,
+			connect.WithSchema(encryptionServiceMethods.ByName("ReloadKeys")),
+			connect.WithClientOptions(opts...),
+		),
+		encryptVolume: connect.NewClient[atollv1.EncryptVolumeRequest, atollv1.Task](
+			httpClient,
+			baseURL+EncryptionServiceEncryptVolumeProcedure,
+			connect.WithSchema(encryptionServiceMethods.ByName("EncryptVolume")),
+			connect.WithClientOptions(opts...),
+		),
+	}
+}
+
+// encryptionServiceClient implements EncryptionServiceClient.
+type encryptionServiceClient struct {
+	getEncryption *connect.Client[atollv1.GetEncryptionRequest, atollv1.GetEncryptionResponse]
+	rotateKey     *connect.Client[atollv1.RotateKeyRequest, atollv1.RotateKeyResponse]
+	reloadKeys    *connect.Client[atollv1.ReloadKeysRequest, atollv1.ReloadKeysResponse]
+	encryptVolume *connect.Client[atollv1.EncryptVolumeRequest, atollv1.Task]
+}
+
+// GetEncryption calls atoll.v1.EncryptionService.GetEncryption.
+func (c *encryptionServiceClient) GetEncryption(ctx context.Context, req *connect.Request[atollv1.GetEncryptionRequest]) (*connect.Response[atollv1.GetEncryptionResponse], error) {
+	return c.getEncryption.CallUnary(ctx, req)
+}
+
+// RotateKey calls atoll.v1.EncryptionService.RotateKey.
+func (c *encryptionServiceClient) RotateKey(ctx context.Context, req *connect.Request[atollv1.RotateKeyRequest]) (*connect.Response[atollv1.RotateKeyResponse], error) {
+	return c.rotateKey.CallUnary(ctx, req)
+}
+
+// ReloadKeys calls atoll.v1.EncryptionService.ReloadKeys.
+func (c *encryptionServiceClient) ReloadKeys(ctx context.Context, req *connect.Request[atollv1.ReloadKeysRequest]) (*connect.Response[atollv1.ReloadKeysResponse], error) {
+	return c.reloadKeys.CallUnary(ctx, req)
+}
+
+// EncryptVolume calls atoll.v1.EncryptionService.EncryptVolume.
+func (c *encryptionServiceClient) EncryptVolume(ctx context.Context, req *connect.Request[atollv1.EncryptVolumeRequest]) (*connect.Response[atollv1.Task], error) {
+	return c.encryptVolume.CallUnary(ctx, req)
+}
+
+// EncryptionServiceHandler is an implementation of the atoll.v1.EncryptionService service.
+type EncryptionServiceHandler interface {
+	// GetEncryption tells which cluster key is in use and which media hold plaintext.
+	GetEncryption(context.Context, *connect.Request[atollv1.GetEncryptionRequest]) (*connect.Response[atollv1.GetEncryptionResponse], error)
+	// RotateKey has every server read its keys again, makes the first one the cluster's key,
+	// and wraps the keys of all media with it. It answers within about 10 seconds.
+	RotateKey(context.Context, *connect.Request[atollv1.RotateKeyRequest]) (*connect.Response[atollv1.RotateKeyResponse], error)
+	// ReloadKeys has the answering server read its keys again. Servers call it to rotate.
+	ReloadKeys(context.Context, *connect.Request[atollv1.ReloadKeysRequest]) (*connect.Response[atollv1.ReloadKeysResponse], error)
+	// EncryptVolume encrypts a medium of any kind that holds plaintext, in the background.
+	EncryptVolume(context.Context, *connect.Request[atollv1.EncryptVolumeRequest]) (*connect.Response[atollv1.Task], error)
+}
+
+// NewEncryptionServiceHandler builds an HTTP handler from the service implementation. It returns
+// the path on which to mount the handler and the handler itself.
+//
+// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
+// and JSON codecs. They also support gzip compression.
+func NewEncryptionServiceHandler(svc EncryptionServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
+	encryptionServiceMethods := atollv1.File_atoll_proto.Services().ByName("EncryptionService").Methods()
+	encryptionServiceGetEncryptionHandler := connect.NewUnaryHandler(
+		EncryptionServiceGetEncryptionProcedure,
+		svc.GetEncryption,
+		connect.WithSchema(encryptionServiceMethods.ByName("GetEncryption")),
+		connect.WithHandlerOptions(opts...),
+	)
+	encryptionServiceRotateKeyHandler := connect.NewUnaryHandler(
+		EncryptionServiceRotateKeyProcedure,
+		svc.RotateKey,
+		connect.WithSchema(encryptionServiceMethods.ByName("RotateKey")),
+		connect.WithHandlerOptions(opts...),
+	)
+	encryptionServiceReloadKeysHandler := connect.NewUnaryHandler(
+		EncryptionServiceReloadKeysProcedure,
+		svc.ReloadKeys,
+		connect.WithSchema(encryptionServiceMethods.ByName("ReloadKeys")),
+		connect.WithHandlerOptions(opts...),
+	)
+	encryptionServiceEncryptVolumeHandler := connect.NewUnaryHandler(
+		EncryptionServiceEncryptVolumeProcedure,
+		svc.EncryptVolume,
+		connect.WithSchema(encryptionServiceMethods.ByName("EncryptVolume")),
+		connect.WithHandlerOptions(opts...),
+	)
+	return "/atoll.v1.EncryptionService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case EncryptionServiceGetEncryptionProcedure:
+			encryptionServiceGetEncryptionHandler.ServeHTTP(w, r)
+		case EncryptionServiceRotateKeyProcedure:
+			encryptionServiceRotateKeyHandler.ServeHTTP(w, r)
+		case EncryptionServiceReloadKeysProcedure:
+			encryptionServiceReloadKeysHandler.ServeHTTP(w, r)
+		case EncryptionServiceEncryptVolumeProcedure:
+			encryptionServiceEncryptVolumeHandler.ServeHTTP(w, r)
+		default:
+			http.NotFound(w, r)
+		}
+	})
+}
+
+// UnimplementedEncryptionServiceHandler returns CodeUnimplemented from all methods.
+type UnimplementedEncryptionServiceHandler struct{}
+
+func (UnimplementedEncryptionServiceHandler) GetEncryption(context.Context, *connect.Request[atollv1.GetEncryptionRequest]) (*connect.Response[atollv1.GetEncryptionResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.EncryptionService.GetEncryption is not implemented"))
+}
+
+func (UnimplementedEncryptionServiceHandler) RotateKey(context.Context, *connect.Request[atollv1.RotateKeyRequest]) (*connect.Response[atollv1.RotateKeyResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.EncryptionService.RotateKey is not implemented"))
+}
+
+func (UnimplementedEncryptionServiceHandler) ReloadKeys(context.Context, *connect.Request[atollv1.ReloadKeysRequest]) (*connect.Response[atollv1.ReloadKeysResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.EncryptionService.ReloadKeys is not implemented"))
+}
+
+func (UnimplementedEncryptionServiceHandler) EncryptVolume(context.Context, *connect.Request[atollv1.EncryptVolumeRequest]) (*connect.Response[atollv1.Task], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.EncryptionService.EncryptVolume is not implemented"))
 }
 
 // DemoServiceClient is a client for the atoll.v1.DemoService service.

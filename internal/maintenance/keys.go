@@ -1,0 +1,22 @@
+package maintenance
+
+import (
+	"context"
+
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// stepEncryption turns encryption on as soon as the cluster is ready for it, and finishes a
+// rotation of its key that was interrupted.
+func (w *Worker) stepEncryption(ctx context.Context) error {
+	st, ring := w.cat.State(), w.opts.Keys
+	switch {
+	case ring == nil:
+	case len(st.Encryption.Former) > 0:
+		_, err := w.cat.FinishRotation(ctx, ring)
+		return err
+	case st.Encryption.Key == "" && st.Cluster.Level >= catalog.LevelEncryption:
+		_, _ = w.cat.EnableEncryption(ctx, ring.IDs()[0]) // the status tells what it waits for
+	}
+	return nil
+}

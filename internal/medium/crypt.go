@@ -1,0 +1,197 @@
+package medium
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/crypt"
+	"github.com/atollstore/atoll/internal/segment"
+)
+
+// keyTries bounds how often a medium's key is drawn again because the cluster's has changed.
+const keyTries = 3
+
+// withNewKey calls record with a new key for a medium, or with none if neither the cluster
+// nor this process has one. It fails rather than leave the key out in any other case.
+func (o Options) withNewKey(ctx context.Context, id atoll.MediumID, record func(crypt.Wrapped) error) (err error) {
+	for range keyTries {
+		e := o.Catalog.State().Encryption
+		if e.Key == "" && o.Keys != nil {
+			if e, err = o.Catalog.EnableEncryption(ctx, o.Keys.IDs()[0]); err != nil {
+				return err
+			}
+		}
+		var key crypt.Wrapped
+		if e.Key != "" {
+			if key, err = o.Keys.Generate(id, e.Key); err != nil {
+				return err
+			}
+		}
+		if err = record(key); !errors.Is(err, catalog.ErrKeyChanged) {
+			break
+		}
+	}
+	return err
+}
+
+// create gives a new medium its id and its own key, and has record enter it.
+func (o Options) create(ctx context.Context, rec catalog.Medium, record func(catalog.Medium) (catalog.Medium, error)) (out catalog.Medium, err error) {
+	if rec.ID == 0 {
+		rec.ID = o.Catalog.NextMediumID()
+	}
+	err = o.withNewKey(ctx, rec.ID, func(key crypt.Wrapped) (err error) {
+		rec.Key = key
+		out, err = record(rec)
+		return err
+	})
+	return out, err
+}
+
+// CheckKey is crypt.ErrKey if this process could not open the medium for want of a key.
+func (o Options) CheckKey(rec catalog.Medium) error {
+	_, err := o.unwrap(rec)
+	return err
+}
+
+// unwrap returns a medium's key, nil if it has none.
+func (o Options) unwrap(rec catalog.Medium) (*crypt.MediumKey, error) {
+	if !rec.Encrypted() {
+		return nil, nil
+	}
+	return o.Keys.Unwrap(rec.ID, rec.Key)
+}
+
+// loadKey has segments that are registered from now on encrypted, if the record has a key.
+func (m *Medium) loadKey() error {
+	key, err := m.opts.unwrap(m.Info())
+	if key != nil {
+		m.key.Store(key)
+	}
+	return err
+}
+
+// newSalt returns the salt of the next segment.
+func (m *Medium) newSalt() crypt.Salt {
+	if m.key.Load() == nil {
+		return 0
+	}
+	return crypt.NewSalt()
+}
+
+// cipher implements stream.WriterOptions.Cipher.
+func (m *Medium) cipher(seg atoll.SegmentID) crypt.Segment {
+	return crypt.Segment{Key: m.key.Load(), Salt: m.table.at(seg.Ordinal).getSalt(), Ordinal: seg.Ordinal}
+}
+
+func (s *slot) getSalt() crypt.Salt { return crypt.Salt(s.salt.Load()) }
+
+func errNoMediumKey(id atoll.MediumID, o atoll.Ordinal) error {
+	return fmt.Errorf("segment %d of medium %v is encrypted, and the catalog has no key of the medium: %w", o, id, crypt.ErrKey)
+}
+
+// decrypt turns blocks that were read at their logical place into what the kind wrote.
+func (m *Medium) decrypt(salt crypt.Salt, o atoll.Ordinal, block atoll.BlockNo, p []byte, sums []uint32) error {
+	key := m.key.Load()
+	if key == nil {
+		return errNoMediumKey(m.id, o)
+	}
+	crypt.Segment{Key: key, Salt: salt, Ordinal: o}.Decrypt(block, p, sums)
+	return nil
+}
+
+// decrypt is as of Medium. The key comes from the record, which stays as long as a pin does.
+func (f *foreign) decrypt(ctx context.Context, salt crypt.Salt, o atoll.Ordinal, block atoll.BlockNo, p []byte, sums []uint32) error {
+	key := f.key.Load()
+	if key == nil {
+		rec, err := f.opts.Catalog.Medium(ctx, f.id)
+		if err == nil {
+			key, err = f.opts.unwrap(rec)
+		}
+		if err != nil {
+			return fmt.Errorf("read segment %d of medium %v: %w", o, f.id, err)
+		}
+		if key == nil {
+			return errNoMediumKey(f.id, o)
+		}
+		f.key.Store(key)
+	}
+	crypt.Segment{Key: key, Salt: salt, Ordinal: o}.Decrypt(block, p, sums)
+	return nil
+}
+
+// replayedSalt returns the salt of a batch that is replayed. The table lacks it only if a
+// restored catalog was compared with nodes that did not have the batch.
+func (m *Medium) replayedSalt(h segment.Header) (crypt.Salt, error) {
+	o, salt := h.Segment().Ordinal, crypt.Salt(h.Salt())
+	s := m.table.at(o)
+	switch known := s.getSalt(); {
+	case known == salt:
+	case known != 0:
+		return 0, fmt.Errorf("batch at block %d has another salt than its segment: %w", h.Offset(), atoll.ErrCorrupt)
+	default:
+		m.mu.Lock()
+		s.salt.Store(uint64(salt))
+		m.table.chunkOf(o).dirty = true
+		m.mu.Unlock()
+	}
+	if salt != 0 && m.key.Load() == nil {
+		return 0, errNoMediumKey(m.id, o)
+	}
+	return salt, nil
+}
+
+// saltsOf returns the salts of the segments that a head lists, nil if none has one.
+func saltsOf(h catalog.Head) (salts map[atoll.Ordinal]crypt.Salt) {
+	add := func(seg atoll.SegmentID, salt crypt.Salt) {
+		if salt == 0 {
+			return
+		}
+		if salts == nil {
+			salts = map[atoll.Ordinal]crypt.Salt{}
+		}
+		salts[seg.Ordinal] = salt
+	}
+	for _, s := range h.Sealed {
+		add(s.Seg, s.Salt)
+	}
+	for _, u := range h.Unsealed {
+		add(u.Seg, u.Salt)
+	}
+	return salts
+}
+
+// addSalts completes the segments of a head that was found. Notes tell the salts of those that
+// they list as sealed; the others' are in their batch headers.
+func (f *finder) addSalts(ctx context.Context, h *catalog.Head) error {
+	for i := range h.Sealed {
+		h.Sealed[i].Salt = f.salts[h.Sealed[i].Seg.Ordinal]
+	}
+	for i := range h.Unsealed {
+		o := h.Unsealed[i].Seg.Ordinal
+		var err error
+		for _, c := range f.held[o] {
+			if f.scanned[o] || f.salts[o] != 0 {
+				break
+			}
+			c.Length = min(c.Length, 1)
+			_, failed := f.headers(ctx, c)
+			err = errors.Join(err, failed)
+		}
+		if err != nil && f.salts[o] == 0 && f.key() != nil {
+			return fmt.Errorf("read the salt of segment %d: %w", o, errors.Join(err, atoll.ErrUnavailable))
+		}
+		h.Unsealed[i].Salt = f.salts[o]
+	}
+	return nil
+}
+
+// key returns the medium's key as a note or a manifest has it, nil if none does.
+func (f *finder) key() crypt.Wrapped {
+	if f.rec != nil && f.rec.Medium.Encrypted() {
+		return f.rec.Medium.Key
+	}
+	return f.manifestKey
+}

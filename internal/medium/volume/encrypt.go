@@ -1,0 +1,161 @@
+package volume
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/medium"
+)
+
+const (
+	// dropRounds bounds the checkpoints that Encrypt writes to have unused segments dropped.
+	dropRounds = 8
+	// Encrypt waits for the reaper or the compactor maxPolls times pollEvery at most.
+	pollEvery = 100 * time.Millisecond
+	maxPolls  = 3000
+)
+
+// Encrypt encrypts the volume on medium m, which was made without a key or cloned from
+// plaintext: it writes the present state again, which also flattens a clone, and has the old
+// segments removed. Reads and writes go on meanwhile. Versions keep their blocks, so while older
+// ones exist the record goes on saying Plaintext; call it again when they are deleted. Started
+// again it goes on where it was. progress is as for Flatten.
+func (v *Volume) Encrypt(ctx context.Context, m *medium.Medium, progress func(done, total int64)) error {
+	if err := v.check("encrypt", 0, 0, true); err != nil {
+		return err
+	}
+	if rec := m.Info(); rec.Encrypted() && !rec.Plaintext {
+		return nil
+	}
+	err := v.encryptPresent(ctx, m, progress)
+	if err == nil {
+		err = v.removePlaintext(ctx, m)
+	}
+	if err != nil {
+		return fmt.Errorf("encrypt volume %v: %w", v.id, notEra(err))
+	}
+	return v.serving(ctx, "encrypt")
+}
+
+func (v *Volume) encryptPresent(ctx context.Context, m *medium.Medium, progress func(done, total int64)) error {
+	if err := m.StartEncrypting(ctx); err != nil {
+		return err
+	}
+	// After this the map knows all that was written without the key.
+	if err := v.checkpoint(ctx); err != nil {
+		return err
+	}
+	err := errEra
+	for try := 0; err == errEra && try <= readTries; try++ {
+		err = v.flatten(ctx, m.Plaintext().Below, progress)
+	}
+	if err != nil {
+		return err
+	}
+	return v.checkpoint(ctx)
+}
+
+// removePlaintext has the segments with plaintext removed, unless versions need them.
+func (v *Volume) removePlaintext(ctx context.Context, m *medium.Medium) error {
+	if err := v.awaitReaper(ctx); err != nil {
+		return err
+	}
+	for round := 0; ; round++ {
+		if err := v.checkpoint(ctx); err != nil {
+			return err
+		}
+		left := m.Plaintext()
+		if left.Live > 0 || m.Info().Parent != nil {
+			return nil
+		}
+		if left.Kept == 0 {
+			break
+		}
+		if round == dropRounds {
+			return fmt.Errorf("%d segments with plaintext are still in use: %w", left.Kept, atoll.ErrBusy)
+		}
+		if round > 1 { // these hold blocks that were moved there, or records of the manifest
+			if err := v.compactEach(ctx, m, left.Stored); err != nil {
+				return err
+			}
+		}
+	}
+	targets, err := m.CompactionTargets(ctx)
+	if err == nil {
+		err = v.checkpoint(ctx)
+	}
+	if err == nil {
+		err = v.compactEach(ctx, m, targets)
+	}
+	if err != nil {
+		return err
+	}
+	return m.FinishEncrypting(ctx)
+}
+
+// awaitReaper gives the reaper time to remove the versions that were deleted.
+func (v *Volume) awaitReaper(ctx context.Context) error {
+	v.kickReaper()
+	for idle, polls := 0, 0; idle < 2 && polls < maxPolls && slices.ContainsFunc(v.store.State().Versions, deleting); polls++ {
+		if err := pollPause(ctx); err != nil {
+			return err
+		}
+		if idle++; v.reclaim.reapDue.Load() || v.reclaim.working.Load() > 0 {
+			idle = 0
+		}
+	}
+	v.detach(ctx)
+	return nil
+}
+
+// compactEach empties segments one after the other, unless the compactor does.
+func (v *Volume) compactEach(ctx context.Context, m *medium.Medium, list []medium.Victim) error {
+	stored := func(o atoll.Ordinal) bool {
+		_, is := m.Length(o)
+		return is
+	}
+	for i, victim := range list {
+		for polls := 0; stored(victim.Ordinal); polls++ {
+			did, err := v.recompact(ctx, list[i:i+1])
+			switch {
+			case !stored(victim.Ordinal):
+				continue
+			case err != nil && !errors.Is(err, atoll.ErrBusy):
+				return err
+			case polls == maxPolls:
+				return fmt.Errorf("compact segment %d: %w", victim.Ordinal, atoll.ErrBusy)
+			case did: // the mark is not behind it yet
+				err = v.checkpoint(ctx)
+			}
+			if err = cmp.Or(err, pollPause(ctx)); err != nil && !errors.Is(err, atoll.ErrBusy) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func pollPause(ctx context.Context) error {
+	select {
+	case <-time.After(pollEvery):
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %w", atoll.ErrTimeout, ctx.Err())
+	}
+}
+
+// leafOrdinal returns the segment in which the leaf of a page was last stored, 0 for none. The
+// leaf's node is loaded.
+func (m *pageMap) leafOrdinal(p pageNo) atoll.Ordinal {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if nd := m.t.nodeAt(int(p >> nodeBits)); nd != nil {
+		return nd.locs[p.leafIdx()&(fan-1)].Ordinal()
+	}
+	return 0
+}
