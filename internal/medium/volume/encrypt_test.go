@@ -33,7 +33,7 @@ func secretPage(page int64, round int) []byte {
 }
 
 func newSecretVolume(t *testing.T, o *mediumtest.Owner, policy catalog.Policy, mode Mode) *secretVolume {
-	policy.Segment = 64
+	policy.Segment = 200
 	rec, err := medium.Create(t.Context(), o.Options(), catalog.Medium{Name: "disk", Kind: catalog.KindVolume, Size: 2 << 30, Policy: policy})
 	no(t, err)
 	return openSecretVolume(t, o, rec.ID, mode, map[int64]int{})
@@ -145,7 +145,7 @@ func TestEncryptedClones(t *testing.T) {
 			no(t, errors.Join(one.put(3, 5), two.put(4, 5)))
 			parent.compactAll()
 			time.Sleep(2 * time.Second)
-			if parent.med.Stats().Copied == 0 {
+			if _, stored := parent.med.Length(1); stored {
 				t.Error("nothing was compacted")
 			}
 			verifyPages(t, old, parent.pages)
