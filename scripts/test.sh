@@ -30,6 +30,7 @@ long='TestCluster|TestDiffChain|TestDemoFaults|TestDemoCorrupt|TestSwappedAddres
 long+='|TestThreeControllers|TestLostShardsAreRebuilt|TestDemoAllFull|TestBrokenConnections|TestMountsFollowFileSystem|TestFenceOutlivesRestart'
 long+='|TestGuestPowerCut|TestGuestDetectsLies|TestControllersComeAndGo|TestMountOutlivesPrimary'
 long+='|TestFieldExpiryAcrossReleases|TestKillDuringSwap|TestSwapBesideRelease'
+long+='|TestEncryptedDisksTellNothing|TestEncryptionLifeCycle'
 
 # all runs every package. Flags are passed on.
 all() {

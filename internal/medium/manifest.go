@@ -144,7 +144,6 @@ func (m *Medium) draft(ck *checkpoint) (*draft, error) {
 	}
 	d.man.Medium, d.man.Epoch, d.man.Next = m.id, d.head.Epoch, d.head.Next
 	d.man.Serial++
-	d.man.Key = m.Info().Key
 	d.man.LastNumber = max(d.man.LastNumber, m.mu.lastNumber)
 	if ck != nil && ck.moved != nil {
 		for _, o := range ck.moved.from {
@@ -334,6 +333,7 @@ func (m *Medium) store(ctx context.Context, lane catalog.Lane, d *draft) error {
 		return err
 	}
 	d.refs()
+	d.man.Key = m.Info().Key
 	record := d.man.encode()
 	if len(record) > atoll.MaxBatchBlocks*atoll.BlockSize {
 		return fmt.Errorf("root of %d bytes: %w", len(record), atoll.ErrTooLarge)
