@@ -333,6 +333,7 @@ func (m *Medium) store(ctx context.Context, lane catalog.Lane, d *draft) error {
 		return err
 	}
 	d.refs()
+	d.man.Key = m.Info().Key
 	record := d.man.encode()
 	if len(record) > atoll.MaxBatchBlocks*atoll.BlockSize {
 		return fmt.Errorf("root of %d bytes: %w", len(record), atoll.ErrTooLarge)
@@ -573,7 +574,7 @@ func (m *Medium) appendOwnAll(ctx context.Context, lane catalog.Lane, list []own
 		}
 		buf := host.Alloc(blocks * atoll.BlockSize)
 		p := buf.Bytes()
-		var e stream.Entry
+		e := stream.Entry{Verbatim: true} // repair and restore read these without a key
 		for _, r := range list[:n] {
 			copy(p, r.bytes)
 			e.Add(segment.Record{Kind: r.kind, Blocks: uint16(len(r.bytes) / atoll.BlockSize), Key: r.key}, buf, p[:len(r.bytes)])
