@@ -2,8 +2,10 @@
 # Debian machine with Go.
 
 GO      ?= go
-VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
-LDFLAGS := -s -w -X main.version=$(VERSION)
+VERSION ?= $(shell bash scripts/version.sh)
+COMMIT  ?= $(shell [ -e .git ] && git rev-parse HEAD 2>/dev/null)
+LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
+PREFIX  ?= /usr/local
 export CGO_ENABLED ?= 0
 
 .PHONY: build clients demo test test-short test-long compile compile-race race fuzz docs chaos chaos-devices suites suites-redis lint bench bench-files generate packages man clean
@@ -17,6 +19,23 @@ clients:          ## the client commands for macOS and Windows, in bin/SYSTEM-AR
 	  $(GO) build -trimpath . ./cbd ./mimei || exit; \
 	  $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/$$target/ ./cmd/atoll || exit; \
 	done
+
+.PHONY: install dist image test-dist
+
+install:          ## bin/atoll with its unit, mount helpers, man pages and completions, into DESTDIR and PREFIX
+	@{ [ -n "$$SUDO_USER" ] && [ -x bin/atoll ]; } || $(MAKE) --no-print-directory build  # sudo installs what its user built
+	DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX)' bash scripts/install.sh bin/atoll
+
+dist:             ## archives, packages, images, the wheel and checksums, in bin/dist; DIST_TARGETS and DIST_FORMATS select
+	@GO=$(GO) VERSION='$(VERSION)' LDFLAGS='$(LDFLAGS)' bash scripts/dist.sh
+
+image: build      ## the container image of bin/atoll, as bin/atoll.oci.tar; IMAGE names it
+	@GO=$(GO) VERSION='$(VERSION)' bash scripts/image.sh bin/atoll bin/atoll.oci.tar $(IMAGE)
+
+test-dist:        ## install this machine's part of "dist" on clean Debian hosts, and follow the manual there (needs root)
+	@bash scripts/packages.sh iproute2 mmdebstrap python3-venv rpm umoci
+	@$(MAKE) --no-print-directory dist DIST_TARGETS=linux-$$($(GO) env GOHOSTARCH) DIST_FORMATS=
+	ATOLL_DIST='$(CURDIR)/bin/dist' $(GO) test -vet=off -count=1 -timeout 1h -v ./e2e/dist
 
 demo: build       ## the main job end to end on real data; needs no root
 	bin/atoll demo --script tour --rm

@@ -109,6 +109,7 @@ var layers = map[string]int{
 	"e2e":          18, // tests only
 	"e2e/chaos":    18,
 	"e2e/curve":    18,
+	"e2e/dist":     18,
 	"e2e/gateways": 18,
 	"e2e/guest":    18,
 	"e2e/rbd":      18,

@@ -19,6 +19,9 @@ func Wheel(version string) (name string, text []byte, err error) {
 	if number == "" {
 		number = "0"
 	}
+	if stamp := regexp.MustCompile(`[-.]([0-9]{14})-[0-9a-f]{12}`).FindStringSubmatch(version); stamp != nil {
+		number += ".dev" + stamp[1] // so that pip orders the builds between two releases
+	}
 	info := "curvefs-" + number + ".dist-info/"
 	files := [][2]string{
 		{"curvefs.py", Curvefs},

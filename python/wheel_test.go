@@ -14,7 +14,8 @@ import (
 // A wheel holds the module and an exact record of its files, under a version that
 // pip takes.
 func TestWheel(t *testing.T) {
-	for version, number := range map[string]string{"dev": "0", "v1.2.3": "1.2.3", "1.2-5-gabc": "1.2", "": "0"} {
+	for version, number := range map[string]string{"dev": "0", "v1.2.3": "1.2.3", "1.2-5-gabc": "1.2", "": "0",
+		"v1.2.4-0.20260102030405-0123456789ab+dirty": "1.2.4.dev20260102030405"} {
 		name, text, err := Wheel(version)
 		if err != nil || name != "curvefs-"+number+"-py2.py3-none-any.whl" {
 			t.Fatalf("%q: %s %v", version, name, err)

@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Installs the Debian packages that the tests use, if they are missing. A mirror
 # that is slow or away for a moment is tried again; if that does not help, the
-# tests that need what is missing say so.
+# tests that need what is missing say so. Arguments replace the list of packages.
 set -euo pipefail
 want=(iproute2 nftables nbdkit libnbd-bin python3-libnbd nbd-client fio qemu-utils e2fsprogs xfsprogs fuse3 jq
   qemu-system-x86 busybox-static linux-image-cloud-amd64 gcc libc6-dev curl xz-utils zstd bzip2
   git rsync sqlite3 postgresql chromium-headless-shell ceph-mon ceph-osd ceph-common redis-server redis-tools
   python3-redis nodejs node-redis litmus cadaver)
 [ -z "${ATOLL_LONG:-}" ] || want+=(rclone)
+[ $# -eq 0 ] || want=("$@")
 
 # missing lists the packages that are not there, whole.
 missing() {

@@ -18,9 +18,6 @@ import (
 	"github.com/atollstore/atoll/internal/cli/rbd"
 )
 
-// version is set by the linker.
-var version = ""
-
 func main() {
 	os.Exit(run())
 }
@@ -53,19 +50,9 @@ func run() (code int) {
 
 // commandTree returns the client's commands and those that run a server.
 func commandTree(app *cli.App) *cobra.Command {
+	app.Build = cli.Build{Commit: thisRelease().commit, FormatLevel: formatLevel}
 	root := cli.New(app, buildVersion())
 	root.AddCommand(serverCommands(app)...)
 	root.AddCommand(append(curve.Commands(app), rbd.Command(app))...)
 	return root
-}
-
-// buildVersion is the linker's version, or what Go recorded of the checkout.
-func buildVersion() string {
-	if version != "" {
-		return version
-	}
-	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" && info.Main.Version != "(devel)" {
-		return info.Main.Version
-	}
-	return "dev"
 }

@@ -7,9 +7,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cli"
 	"github.com/atollstore/atoll/internal/server"
 )
+
+// formatLevel is the newest format level that this program's server supports.
+const formatLevel = catalog.Level
 
 // raiseProcs gives the process as many threads as a server wants.
 func raiseProcs() {
@@ -28,5 +32,5 @@ func runMountHelper(ctx context.Context, app *cli.App, root *cobra.Command) (cod
 
 // serverCommands returns the commands that run a server or open its data.
 func serverCommands(app *cli.App) []*cobra.Command {
-	return []*cobra.Command{serverCommand(), holderCommand(), demoCommand(app), app.CheckCommand(checkOffline), app.ClusterCommand(restoreCluster)}
+	return []*cobra.Command{serverCommand(), setupCommand(), holderCommand(), demoCommand(app), app.CheckCommand(checkOffline), app.ClusterCommand(restoreCluster)}
 }

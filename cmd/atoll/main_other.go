@@ -17,6 +17,8 @@ import (
 
 // Outside Linux the program is a client, and contains no server.
 
+const formatLevel = 0
+
 func raiseProcs() {}
 
 func runMountHelper(context.Context, *cli.App, *cobra.Command) (code int, ok bool) { return 0, false }
@@ -30,7 +32,7 @@ func serverCommands(app *cli.App) []*cobra.Command {
 		return "", atoll.RequireLinux("restoring a cluster")
 	}
 	return []*cobra.Command{
-		linuxOnly("server", "Run a server"), linuxOnly("demo", "Run a disposable cluster"),
+		linuxOnly("server", "Run a server"), linuxOnly("demo", "Run a disposable cluster"), linuxOnly("setup", "Configure and start this machine's server"),
 		app.CheckCommand(checkOffline), app.ClusterCommand(restoreCluster),
 	}
 }

@@ -25,6 +25,8 @@ func joinHint(ctx context.Context, c *api.Client) string {
 	host, _, _ := net.SplitHostPort(address)
 	if ip, err := netip.ParseAddr(host); host == "localhost" || err == nil && ip.IsLoopback() {
 		hint += "\nthis server listens on loopback, so other machines cannot join it; for them,\nrestart it with --listen ADDRESS:7400, an address of this machine that they reach"
+	} else {
+		hint += "\nor, for a service: atoll setup --listen ITS-ADDRESS --join " + address + " --token TOKEN"
 	}
 	return hint
 }

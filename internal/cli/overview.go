@@ -5,8 +5,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-
-	"github.com/atollstore/atoll/internal/cli/client"
 )
 
 // addOverview makes the help of root one screen with the commands that everybody needs, and adds the
@@ -51,26 +49,4 @@ atoll help commands    the rest (cp, mount, trash, node, user, ...) and flags
 atoll COMMAND --help   details and examples
 `)
 	return b.String()
-}
-
-// versionCommand is "atoll version".
-func (a *App) versionCommand() *cobra.Command {
-	return &cobra.Command{
-		Use:   "version",
-		Short: "Print the release of this program",
-		Long:  `Print the release of this program. "atoll status" shows those of the servers.`,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return client.Usagef("unexpected argument %q; did you mean %q?", args[0], "atoll versions "+args[0])
-			}
-			return nil
-		},
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if a.Output != "table" {
-				return a.Plain(map[string]string{"version": cmd.Root().Version})
-			}
-			_, err := fmt.Fprintln(a.Out, "atoll", cmd.Root().Version)
-			return err
-		},
-	}
 }

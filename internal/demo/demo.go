@@ -26,7 +26,7 @@ type Options struct {
 	Remove  bool   // delete Dir at the end
 	Script  string // "tour" plays it and ends; empty runs until the context ends
 	Limit   string // bytes that each node may use, as in "10G"
-	Source  string // directory of which the tour makes its image; empty = Go's sources
+	Source  string // directory of which the tour makes its image; empty = Go's sources, or this program
 	Listen  string
 	NBD     string
 	Version string

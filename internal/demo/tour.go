@@ -74,12 +74,19 @@ func (t *tourist) tell(format string, args ...any) {
 
 func (t *tourist) note(what, value string) { t.summary = append(t.summary, [2]string{what, value}) }
 
-// makeImage makes a disk image from the Go sources: an ext4 file system where
-// mkfs is at hand, else a raw concatenation of the files.
+// makeImage makes a disk image from the Go sources, or without them from this program:
+// an ext4 file system where mkfs is at hand, else a raw concatenation of the files.
 func (t *tourist) makeImage(ctx context.Context) (path, sum string, err error) {
 	src := t.o.Source
 	if src == "" {
 		src = filepath.Join(goroot(ctx), "src")
+		if !hasGoSources(src) {
+			src = filepath.Join(t.dir, "program")
+			defer os.RemoveAll(src)
+			if err := copyProgram(src); err != nil {
+				return "", "", fmt.Errorf("make image: %w", err)
+			}
+		}
 	}
 	path = filepath.Join(t.dir, "image.img")
 	_ = os.Remove(path) // of an interrupted tour

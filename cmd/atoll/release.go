@@ -1,0 +1,47 @@
+package main
+
+import (
+	"cmp"
+	"regexp"
+	"runtime/debug"
+)
+
+// The Makefile has the linker set these.
+var version, commit string
+
+// release identifies the sources of a binary.
+type release struct {
+	version string // semantic
+	commit  string // may be abbreviated, or empty
+}
+
+func buildVersion() string { return thisRelease().version }
+
+func thisRelease() release {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		info = &debug.BuildInfo{}
+	}
+	return release{version, commit}.completedBy(info)
+}
+
+// completedBy fills in what the linker was not given from what Go has recorded. "go build" records
+// the checkout. "go install" records only the module's version, which ends in the commit unless it
+// is a tag.
+func (r release) completedBy(info *debug.BuildInfo) release {
+	if r.version == "" && info.Main.Version != "(devel)" {
+		r.version = info.Main.Version
+	}
+	r.version = cmp.Or(r.version, "v0.0.0-dev")
+	for _, s := range info.Settings {
+		if s.Key == "vcs.revision" {
+			r.commit = cmp.Or(r.commit, s.Value)
+		}
+	}
+	if r.commit == "" {
+		if m := regexp.MustCompile(`[-.][0-9]{14}-([0-9a-f]{12})(\+dirty)?$`).FindStringSubmatch(r.version); m != nil {
+			r.commit = m[1]
+		}
+	}
+	return r
+}

@@ -1,0 +1,42 @@
+#!/usr/bin/env bash
+# Installs a binary with its unit, mount helpers, man pages, completions and
+# samples into $DESTDIR$PREFIX. The packages are made from the same tree.
+#
+# usage: install.sh BINARY [NATIVE]
+#
+# NATIVE is a binary that runs on this machine, if BINARY does not.
+set -euo pipefail
+[ $# -ge 1 ] || { echo "usage: $0 BINARY [NATIVE]" >&2; exit 2; }
+binary=$1
+native=$(realpath "${2:-$1}")
+repo=$(dirname "$0")/..
+prefix=${PREFIX:-/usr/local}
+prefix=${prefix%/}
+if [[ ! $prefix/ =~ ^/[[:alnum:]/._+-]*$ ]]; then
+  echo "install: PREFIX=$prefix: want an absolute path of letters, digits and . _ + -, because the systemd unit names it" >&2
+  exit 2
+fi
+root=${DESTDIR:-}$prefix
+share=$root/share
+umask 022
+
+# A running server keeps the file that it was started from, and no start finds half a file.
+install -D -m 755 "$binary" "$root/bin/.atoll.new"
+mv -f "$root/bin/.atoll.new" "$root/bin/atoll"
+
+# mount(8) looks for helpers only in /sbin.
+helpers=$root/sbin
+[ "$prefix" != /usr/local ] || helpers=${DESTDIR:-}/sbin
+mkdir -p "$helpers" "$root/lib/systemd/system" "$share"/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
+ln -sf "$prefix/bin/atoll" "$helpers/mount.atoll"
+ln -sf "$prefix/bin/atoll" "$helpers/mount.fuse.atoll"
+
+sed "s|=/usr/bin/atoll |=$prefix/bin/atoll |" "$repo/deploy/systemd/atoll.service" >"$root/lib/systemd/system/atoll.service"
+"$native" man "$share/man/man1" >/dev/null
+"$native" completion bash >"$share/bash-completion/completions/atoll"
+"$native" completion zsh >"$share/zsh/site-functions/_atoll"
+"$native" completion fish >"$share/fish/vendor_completions.d/atoll.fish"
+install -D -m 644 -t "$share/atoll" "$repo/deploy/packaging/atoll.toml"
+install -D -m 644 -t "$share/atoll/prometheus" "$repo"/deploy/prometheus/*
+install -D -m 644 -t "$share/atoll/grafana" "$repo"/deploy/grafana/*
+install -D -m 644 "$repo/LICENSE" "$share/doc/atoll/copyright"
