@@ -29,6 +29,7 @@ var layers = map[string]int{
 	"internal/qos":    2,
 	"internal/value":  2,
 
+	"internal/discovery": 2,
 	"internal/diskimage": 2,
 	"internal/rbdstream": 2,
 	"internal/rdb":       2,
@@ -112,6 +113,8 @@ var layers = map[string]int{
 	"e2e/gateways": 18,
 	"e2e/guest":    18,
 	"e2e/rbd":      18,
+
+	"e2e/kubernetes": 18,
 }
 
 // foreign says which package may import a large dependency: each foreign thing

@@ -101,6 +101,9 @@ func (s *Membership) admitted(ctx context.Context, ca *pki.CA, r *atollv1.JoinRe
 	if etcd == nil {
 		return nil, fmt.Errorf("the catalog is an external etcd; join without the controller role, or name the same etcd: %w", atoll.ErrUnsupported)
 	}
+	if err := s.removeFormerController(ctx, etcd, strings.TrimPrefix(r.PeerUrl, "https://")); err != nil {
+		return nil, err
+	}
 	members, err := etcd.Members(ctx)
 	if err != nil {
 		return nil, err

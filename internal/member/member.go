@@ -160,6 +160,8 @@ func OpenHome(ctx context.Context, cfg *Config) (h *Home, err error) {
 		if err = h.load(cfg, text); err == nil {
 			err = h.sameCluster(cfg)
 		}
+	case os.IsNotExist(err) && cfg.Discover != nil:
+		err = h.discover(ctx, cfg)
 	case os.IsNotExist(err) && cfg.Join != "":
 		err = h.join(ctx, cfg)
 	case os.IsNotExist(err):

@@ -25,6 +25,9 @@ type Config struct {
 	Listen, Advertise, NBD string
 	Join, Token            string
 
+	// Discover, if not nil, decides whether a new data directory creates a cluster or joins one.
+	Discover func(ctx context.Context, create func() error, join JoinFunc) error
+
 	Etcd                      []string
 	EtcdCA, EtcdCert, EtcdKey string
 	EtcdUser, EtcdPassword    string

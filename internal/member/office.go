@@ -212,7 +212,7 @@ func (s *Membership) dismissed(ctx context.Context) bool {
 	}
 	peer := strings.TrimPrefix(peerURL(s.cfg), "https://")
 	return err == nil && merr == nil && len(members) > 0 && !slices.ContainsFunc(members, func(m kv.Member) bool {
-		return m.Name == s.home.rec.Member || slices.Contains(m.Peers, peer)
+		return m.Name == s.home.rec.Member || m.Name == "" && slices.Contains(m.Peers, peer)
 	})
 }
 

@@ -60,6 +60,10 @@ type Config struct {
 	LogLevel   string
 	LogFormat  string
 
+	// Peers are the API addresses of servers that form a cluster by themselves, with the secret in that file.
+	Peers          []string
+	PeerSecretFile string
+
 	// MaxConnections limits the clients of NBD, of Redis, and of the API with the gateways on its port.
 	MaxConnections int
 
@@ -184,6 +188,10 @@ func settings() []setting {
 	add("join", "", "API address of a server in the cluster to join", s, g)
 	s, g = str(func(c *Config) *string { return &c.Token })
 	add("token", "", `join token from "atoll token create"`, s, g).secret = true
+	s, g = strs(func(c *Config) *[]string { return &c.Peers })
+	add("peers", "", "API addresses of all servers, which then form a cluster without join tokens; the same list at each", s, g).list = true
+	s, g = str(func(c *Config) *string { return &c.PeerSecretFile })
+	add("peer-secret-file", "", "file with the secret that the peers share, at least 32 random characters", s, g)
 	s, g = strs(func(c *Config) *[]string { return &c.Etcd })
 	add("etcd", "", "endpoints of an external etcd instead of the embedded one", s, g).list = true
 	s, g = str(func(c *Config) *string { return &c.EtcdCA })
@@ -323,7 +331,7 @@ func LoadConfig(fs *pflag.FlagSet, environ []string) (*Config, error) {
 
 // absolute makes paths independent of the working directory.
 func (c *Config) absolute() (err error) {
-	paths := []*string{&c.Data, &c.NBDSocket, &c.TLSCert, &c.TLSKey, &c.TLSCA, &c.EtcdCA, &c.EtcdCert, &c.EtcdKey, &c.EtcdPasswordFile}
+	paths := []*string{&c.Data, &c.NBDSocket, &c.TLSCert, &c.TLSKey, &c.TLSCA, &c.EtcdCA, &c.EtcdCert, &c.EtcdKey, &c.EtcdPasswordFile, &c.PeerSecretFile}
 	for i := range c.Disks {
 		paths = append(paths, &c.Disks[i])
 	}
@@ -401,7 +409,7 @@ func (c *Config) check() error {
 	if c.LogFormat != "text" && c.LogFormat != "json" {
 		return c.refuse("log-format", "want text or json")
 	}
-	return nil
+	return c.checkPeers()
 }
 
 // has reports whether the server has the role.

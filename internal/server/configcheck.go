@@ -25,7 +25,7 @@ func (c *Config) refuse(key, format string, args ...any) error {
 // CheckStart finds what a start would refuse in the settings and in the files that they name.
 // It changes nothing and opens no port, so it may run beside a server.
 func (c *Config) CheckStart() error {
-	for _, check := range []func() error{c.checkAddresses, c.checkDirectories, c.checkFirstStart, c.checkCertificates} {
+	for _, check := range []func() error{c.checkAddresses, c.checkDirectories, c.checkFirstStart, c.checkCertificates, c.checkPeerSecret} {
 		if err := check(); err != nil {
 			return err
 		}
@@ -60,6 +60,9 @@ func (c *Config) checkAddresses() error {
 	if c.has("controller") && len(c.Etcd) == 0 {
 		ports++
 	}
+	if len(c.Peers) > 0 {
+		ports = discoveryPort + 1
+	}
 	err := claim("listen", c.Listen, ports)
 	if err == nil && c.has("gateway") && c.NBD != "" && c.NBD != "none" {
 		err = claim("nbd", c.NBD, 1)
@@ -92,7 +95,7 @@ func (c *Config) checkDirectories() error {
 
 // checkFirstStart checks what only matters until the data directory belongs to a cluster.
 func (c *Config) checkFirstStart() error {
-	if _, err := os.Stat(filepath.Join(c.Data, member.RecordFile)); !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(filepath.Join(c.Data, member.RecordFile)); !errors.Is(err, os.ErrNotExist) || len(c.Peers) > 0 {
 		return nil
 	}
 	if c.Join == "" {

@@ -21,6 +21,7 @@ import (
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/discovery"
 	"github.com/atollstore/atoll/internal/disks"
 	"github.com/atollstore/atoll/internal/frontend"
 	filesfront "github.com/atollstore/atoll/internal/frontend/files"
@@ -79,6 +80,7 @@ type Server struct {
 
 	self       *member.Config
 	membership *member.Membership
+	discovery  *discovery.Service // nil without the setting peers
 	neighbours *member.Peers
 	events     *health.EventLog
 	cat        *catalog.Catalog
@@ -145,7 +147,7 @@ func Start(ctx context.Context, cfg *Config, o Options) (s *Server, err error) {
 		}
 	}()
 	steps := []func(context.Context, context.Context) error{
-		s.openHome, s.checkPorts, s.openCatalog, s.openMembers, s.openSession, s.openDisks, s.startController, s.openVolumes, s.startHealer, s.guardCatalog, s.startFrontends, s.startHistory, s.serveAPI,
+		s.startDiscovery, s.openHome, s.checkPorts, s.openCatalog, s.openMembers, s.openSession, s.openDisks, s.startController, s.openVolumes, s.startHealer, s.guardCatalog, s.startFrontends, s.startHistory, s.serveAPI, s.invitePeers,
 	}
 	if o.offline {
 		steps = []func(context.Context, context.Context) error{s.openHome, s.openCatalog, s.openMembers, s.openSession, s.openDisks, s.openVolumes}
