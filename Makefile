@@ -6,7 +6,7 @@ VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS := -s -w -X main.version=$(VERSION)
 export CGO_ENABLED ?= 0
 
-.PHONY: build clients demo test test-short test-long compile compile-race race fuzz docs chaos chaos-devices suites suites-redis lint bench bench-files generate packages man clean
+.PHONY: build clients demo test test-short test-long compile compile-race race fuzz docs chaos chaos-devices suites suites-redis suites-k8s lint bench bench-files generate packages man clean
 
 build:            ## the static binary, bin/atoll
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/atoll ./cmd/atoll
@@ -68,6 +68,9 @@ suites: build     ## pjdfstest, xfstests, LTP, PostgreSQL and a build by Go on a
 
 suites-redis:     ## Redis's own tests (Debian's source package or the folder ATOLL_REDIS_SOURCE), and real job queues
 	@GO=$(GO) bash scripts/suites-redis.sh
+
+suites-k8s:       ## the chart, the image and the CSI driver in a real Kubernetes of one node (needs root and micromamba)
+	@GO=$(GO) bash scripts/suites-k8s.sh
 
 lint:             ## linters and type checkers, on the files added since the release
 	@GOGC=400 GO=$(GO) bash scripts/lint.sh

@@ -114,6 +114,8 @@ var layers = map[string]int{
 	"e2e/guest":    18,
 	"e2e/rbd":      18,
 
+	"internal/csi/credential": 8,
+
 	"e2e/kubernetes": 18,
 }
 

@@ -1,0 +1,98 @@
+{{/* Names are fixed: a Kubernetes cluster has room for one driver of this name, and so for one release. */}}
+
+{{- define "atoll.selector" -}}
+app.kubernetes.io/name: atoll
+app.kubernetes.io/component: {{ . }}
+{{- end }}
+
+{{- define "atoll.labels" -}}
+app.kubernetes.io/name: atoll
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{- define "atoll.image" -}}
+image: {{ required "set image.name to Atoll's image in your registry" .Values.image.name | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- end }}
+
+{{- define "atoll.unprivileged" -}}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{- define "atoll.serverCount" -}}
+{{- $s := .Values.server }}
+{{- if eq (empty $s.nodes) (empty $s.claims.storageClass) }}
+{{- fail "set exactly one of server.nodes and server.claims.storageClass, or server.enabled=false" }}
+{{- end }}
+{{- if and $s.disks (not $s.nodes) }}
+{{- fail "server.disks requires server.nodes" }}
+{{- end }}
+{{- len $s.nodes | default $s.claims.count }}
+{{- end }}
+
+{{/* Names are complete, because the processes that serve mounts have no DNS search list. */}}
+{{- define "atoll.domain" -}}
+{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* "true" or empty. */}}
+{{- define "atoll.snapshots" -}}
+{{- $choice := toString .Values.snapshots.enabled }}
+{{- if or (eq $choice "true") (and (eq $choice "auto") (.Capabilities.APIVersions.Has "snapshot.storage.k8s.io/v1")) }}true{{ end }}
+{{- end }}
+
+{{- define "atoll.driverEnv" -}}
+{{- if and .Values.server.enabled .Values.external.server }}
+{{- fail "external.server requires server.enabled=false" }}
+{{- else if not (or .Values.server.enabled (hasPrefix "https://" .Values.external.server)) }}
+{{- fail "without servers, set external.server to https://HOST:PORT" }}
+{{- end -}}
+- name: ATOLL_SERVER
+  value: {{ .Values.external.server | default (printf "https://atoll.%s:7400" (include "atoll.domain" .)) | quote }}
+- name: ATOLL_USER
+  value: {{ .Values.driver.user | quote }}
+- name: ATOLL_PASSWORD_FILE
+  value: /etc/atoll-driver/password
+- name: ATOLL_CA_FILE
+  value: /etc/atoll-driver/ca.crt
+{{- end }}
+
+{{/* Naming the keys makes the pod wait until both exist. */}}
+{{- define "atoll.credentialVolume" -}}
+- name: credential
+  secret:
+    secretName: {{ .Values.driver.secret | quote }}
+    defaultMode: 0440
+    items:
+      - {key: password, path: password}
+      - {key: ca.crt, path: ca.crt}
+{{- end }}
+
+{{/* The argument is the driver's socket. */}}
+{{- define "atoll.driverProbe" -}}
+livenessProbe:
+  exec:
+    command: [atoll, csi, probe, --endpoint, {{ . | quote }}]
+  initialDelaySeconds: 10
+  periodSeconds: 30
+  timeoutSeconds: 20
+  failureThreshold: 4
+{{- end }}
+
+{{/* Kubernetes wants strings. JSON keeps a large number from being written with an exponent. */}}
+{{- define "atoll.string" -}}
+{{ ternary . (toJson .) (kindIs "string" .) | quote }}
+{{- end }}
+
+{{- define "atoll.parameters" -}}
+{{- if . }}
+parameters:
+  {{- range $key, $value := . }}
+  {{ $key | quote }}: {{ include "atoll.string" $value }}
+  {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,71 @@
+{{- $d := .Values.driver }}
+{{- $sidecars := dict "provisioner" (list) "resizer" (list "--handle-volume-inuse-error=false") }}
+{{- if include "atoll.snapshots" . }}
+{{- $_ := set $sidecars "snapshotter" (list (printf "--feature-gates=CSIVolumeGroupSnapshot=%t" .Values.snapshots.groups)) }}
+{{- end }}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: atoll-controller
+  labels: {{- include "atoll.labels" . | nindent 4 }}
+spec:
+  # Each sidecar holds its own election, so two pods could be active at once.
+  replicas: 1
+  strategy: {type: Recreate}
+  selector:
+    matchLabels: {{- include "atoll.selector" "controller" | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "atoll.selector" "controller" | nindent 8 }}
+      annotations:
+        kubectl.kubernetes.io/default-container: driver
+    spec:
+      serviceAccountName: atoll-controller
+      enableServiceLinks: false
+      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+      priorityClassName: {{ $d.controller.priorityClassName | quote }}
+      nodeSelector: {{ toJson $d.controller.nodeSelector }}
+      tolerations: {{ toJson $d.controller.tolerations }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65534
+        runAsGroup: 65534
+        fsGroup: 65534
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: driver
+          {{- include "atoll.image" . | nindent 10 }}
+          {{- include "atoll.unprivileged" . | nindent 10 }}
+          args:
+            - csi
+            - --services=controller
+            - --endpoint=/csi/csi.sock
+            - --directory={{ $d.directory }}
+          env: {{- include "atoll.driverEnv" . | nindent 12 }}
+          {{- include "atoll.driverProbe" "/csi/csi.sock" | nindent 10 }}
+          resources: {{ toJson $d.controller.resources }}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+            - {name: credential, mountPath: /etc/atoll-driver, readOnly: true}
+        {{- range $name, $args := $sidecars }}
+        - name: {{ $name }}
+          image: {{ get $.Values.sidecars $name | quote }}
+          imagePullPolicy: {{ $.Values.image.pullPolicy }}
+          {{- include "atoll.unprivileged" $ | nindent 10 }}
+          args:
+            - --csi-address=/csi/csi.sock
+            # Longer than the driver's own deadline.
+            - --timeout=150s
+            - --retry-interval-max=30s
+            - --leader-election
+            {{- range $args }}
+            - {{ . }}
+            {{- end }}
+          resources: {{ toJson $.Values.sidecars.resources }}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+        {{- end }}
+      volumes:
+        - name: socket
+          emptyDir: {}
+        {{- include "atoll.credentialVolume" . | nindent 8 }}
