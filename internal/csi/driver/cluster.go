@@ -1,0 +1,65 @@
+package driver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"connectrpc.com/connect"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// DeletedProperty marks a medium whose claim is deleted, and which stays for its snapshots.
+const DeletedProperty = "csi.deleted"
+
+// Cluster is the driver's directory in an Atoll cluster.
+type Cluster struct {
+	API       *api.Client
+	Directory string // without slashes at its ends
+}
+
+// Find returns the medium with a volume ID, which is the medium's ID. Its Path is its present name.
+// The error is ErrNotExist if the ID is malformed or the claim is deleted, and for what FindAny
+// does not find.
+func (c *Cluster) Find(ctx context.Context, id string) (*atollv1.Entry, error) {
+	e, err := c.FindAny(ctx, id)
+	if err == nil && e.Properties[DeletedProperty] != "" {
+		return nil, c.notFound(id)
+	}
+	return e, err
+}
+
+// FindAny is Find, but also finds a medium that stays only for its snapshots. It does not find
+// databases, media in the trash, or media outside the directory.
+func (c *Cluster) FindAny(ctx context.Context, id string) (*atollv1.Entry, error) {
+	if parsed, err := atoll.ParseMediumID(id); err != nil || parsed.String() != id {
+		return nil, c.notFound(id)
+	}
+	e, err := Call(ctx, c.API.Names.GetEntry, &atollv1.GetEntryRequest{Id: id})
+	switch {
+	case errors.Is(err, atoll.ErrNotExist):
+		return nil, c.notFound(id)
+	case err != nil:
+		return nil, fmt.Errorf("find volume %s: %w", id, err)
+	case !strings.HasPrefix(e.Path, c.Directory+"/"), e.Kind != KindVolume && e.Kind != KindFileSystem:
+		return nil, c.notFound(id)
+	}
+	return e, nil
+}
+
+func (c *Cluster) notFound(id string) error {
+	return fmt.Errorf("volume %.128q in directory %q: %w", id, c.Directory, atoll.ErrNotExist)
+}
+
+// Call makes a call of the API without Connect's envelopes.
+func Call[Q, R any](ctx context.Context, method func(context.Context, *connect.Request[Q]) (*connect.Response[R], error), request *Q) (*R, error) {
+	response, err := method(ctx, connect.NewRequest(request))
+	if err != nil {
+		return nil, err
+	}
+	return response.Msg, nil
+}
