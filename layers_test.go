@@ -100,6 +100,9 @@ var layers = map[string]int{
 	"bench/files":  15,
 	"internal/cli": 15,
 
+	"internal/csi/driver": 9,
+	"internal/csi":        16,
+
 	"internal/demo":      16,
 	"internal/cli/rbd":   16,
 	"internal/cli/curve": 16,

@@ -36,6 +36,7 @@ var scenarios = []scenario{
 	{"repair", (*versionsBench).repair},
 	{"coding", (*versionsBench).coding},
 	{"pauses", (*versionsBench).pauses},
+	{"claims", (*versionsBench).claims},
 	{"redis", (*versionsBench).redis},
 	{"bullmq", (*versionsBench).bullmq},
 	{"mimei", (*versionsBench).mimei},

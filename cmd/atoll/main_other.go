@@ -30,7 +30,7 @@ func serverCommands(app *cli.App) []*cobra.Command {
 		return "", atoll.RequireLinux("restoring a cluster")
 	}
 	return []*cobra.Command{
-		linuxOnly("server", "Run a server"), linuxOnly("demo", "Run a disposable cluster"),
+		linuxOnly("server", "Run a server"), linuxOnly("demo", "Run a disposable cluster"), linuxOnly("csi", "Run the CSI driver for Kubernetes"),
 		app.CheckCommand(checkOffline), app.ClusterCommand(restoreCluster),
 	}
 }

@@ -44,6 +44,9 @@ type Backend interface {
 	MoveVolume(ctx context.Context, req *atollv1.MoveVolumeRequest) (*atollv1.Volume, error)
 	AttachVolume(ctx context.Context, req *atollv1.AttachVolumeRequest) (*atollv1.AttachVolumeResponse, error)
 	FenceVolume(ctx context.Context, req *atollv1.FenceVolumeRequest) (*atollv1.FenceVolumeResponse, error)
+	FreezeVolume(ctx context.Context, req *atollv1.FreezeVolumeRequest) (*atollv1.FreezeVolumeResponse, error)
+	ThawVolume(ctx context.Context, req *atollv1.ThawVolumeRequest) (*atollv1.ThawVolumeResponse, error)
+	WatchFreeze(ctx context.Context, req *atollv1.WatchFreezeRequest) (*atollv1.WatchFreezeResponse, error)
 	DeleteVolume(ctx context.Context, req *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error)
 	CheckVolume(ctx context.Context, req *atollv1.CheckVolumeRequest) (*atollv1.CheckVolumeResponse, error)
 
@@ -310,7 +313,7 @@ func NotedKind(ctx context.Context, name string) string {
 }
 
 // looks are the first words of calls that change nothing that is worth a note.
-var looks = []string{"get", "list", "count", "diagnose", "check", "diff", "keep", "authenticate", "join", "parse"}
+var looks = []string{"get", "list", "count", "diagnose", "check", "diff", "keep", "authenticate", "join", "parse", "watch"}
 
 // inWords turns "/atoll.v1.VolumeService/DeleteVolume" into "delete volume", and
 // tells whether the call changes something.

@@ -19,7 +19,7 @@ import (
 //	2  file systems of format 2, long strings of databases in pieces
 //	3  hash fields that expire: databases of format 5
 //	4  packed hashes and sets: databases of format 6
-//	5  encrypted media; mirrors
+//	5  encrypted media; mirrors; users that are limited to a directory
 const Level = 5
 
 // LevelFieldExpiry is the level from which hash fields can expire.
@@ -34,6 +34,10 @@ const LevelEncryption = 5
 // LevelMirrors is the level from which a medium can be a mirror, which older servers
 // would let clients change.
 const LevelMirrors = 5
+
+// LevelUserDirectory is the level from which a user can be limited to a directory, which
+// older servers would ignore.
+const LevelUserDirectory = 5
 
 // LevelFor returns the level that the cluster can have now: the newest that every server
 // that runs knows, if none can be away, else what it has. Nodes that are down, of servers

@@ -23,6 +23,9 @@ type User struct {
 	Quota   int64     `json:"quota,omitempty"` // bytes that what the user owns may take, one copy; 0: no limit
 	Created time.Time `json:"created"`
 	Rev     int64     `json:"-"`
+
+	// Directory, if set, is the only one in which the user may create anything.
+	Directory string `json:"directory,omitempty"`
 }
 
 // Root is the user that is always there.

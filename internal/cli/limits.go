@@ -49,7 +49,7 @@ for up to SECONDS. "none" removes a limit.`,
 				if !cmd.Flags().Changed(k.Flag) {
 					continue
 				}
-				limit, err := parseLimit(texts[i], k.bytes)
+				limit, err := ParseLimit(texts[i], k.bytes)
 				if err != nil {
 					return fmt.Errorf("--%s: %w", k.Flag, err)
 				}
@@ -128,8 +128,8 @@ func (a *App) limitsLine(l *atollv1.Limits) string {
 	return strings.Join(out, ", ")
 }
 
-// parseLimit reads RATE[:BURST[:SECONDS]] or none.
-func parseLimit(text string, bytes bool) (*atollv1.Limit, error) {
+// ParseLimit reads RATE[:BURST[:SECONDS]] or none.
+func ParseLimit(text string, bytes bool) (*atollv1.Limit, error) {
 	if text == "none" || text == "0" {
 		return &atollv1.Limit{}, nil
 	}

@@ -31,7 +31,7 @@ func TestPrintedValuesReadBack(t *testing.T) {
 			got, err := client.ParseSize(printed)
 			near(printed, got, size, tolerance, err)
 			if size > 0 {
-				limit, err := parseLimit(printed+"/s", true)
+				limit, err := ParseLimit(printed+"/s", true)
 				near(printed+"/s", limit.GetRate(), size, tolerance, err)
 			}
 		}

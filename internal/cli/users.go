@@ -55,6 +55,7 @@ the password is checked only when their client sends one.`,
 	}
 	cmd.Flags().BoolVar(&req.Strict, "strict", false, "require the password in every call by this user")
 	cmd.Flags().BoolVar(&req.Admin, "admin", false, "grant the same permissions as root")
+	cmd.Flags().StringVar(&req.Directory, "directory", "", "create this directory for the user, who can then create media only there, and set their rate limits")
 	cmd.Flags().BoolVar(&none, "no-password", false, "create the user without a password")
 	return cmd
 }
@@ -116,6 +117,11 @@ func (a *App) userList() *cobra.Command {
 						rows = append(rows, []string{u.Name, yesNo(u.HasPassword), yesNo(u.Strict), yesNo(u.Admin), a.Size(u.UsedBytes), quota, shortTime(u.Created.AsTime())})
 					}
 					a.Table([]string{"NAME", "PASSWORD", "STRICT", "ADMIN", ">USED", ">QUOTA", "CREATED"}, rows)
+					for _, u := range r.Msg.Users {
+						if u.Directory != "" {
+							a.Hint("%s is limited to the directory %s", u.Name, u.Directory)
+						}
+					}
 				})
 			})
 		},

@@ -78,7 +78,7 @@ func TestAttachments(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, string){
 		"generations": a.testGenerations, "failover": a.testFailover, "exclusive": a.testExclusive, "busy": a.testBusy,
 		"slot": a.testSlot, "readonly": a.testReadOnly, "resize": a.testResize, "refusals": a.testRefusals,
-		"shared": a.testShared,
+		"shared": a.testShared, "freeze": a.testFreeze,
 	} {
 		t.Run(name, func(t *testing.T) {
 			create(t, a.gateway, name, "writeback")

@@ -154,6 +154,9 @@ func TestRights(t *testing.T) {
 		{false, false, &atollv1.MoveVolumeRequest{Name: "disk"}},
 		{true, false, &atollv1.AttachVolumeRequest{Name: "disk"}},
 		{true, false, &atollv1.FenceVolumeRequest{Name: "disk"}},
+		{true, false, &atollv1.FreezeVolumeRequest{Name: "disk"}},
+		{true, false, &atollv1.ThawVolumeRequest{Name: "disk"}},
+		{true, false, &atollv1.WatchFreezeRequest{Name: "disk"}},
 		{false, false, &atollv1.SettleGroupRequest{}},
 		{false, false, &atollv1.MountRequest{Name: "disk"}}, // on the server's machine
 		{false, false, &atollv1.UnmountRequest{}},

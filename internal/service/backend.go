@@ -85,6 +85,7 @@ type Backend struct {
 
 	history      *history.Recorder // set by StartHistory
 	versionBytes versionBytes
+	freezes      freezeSet
 }
 
 var _ api.DemoBackend = (*Backend)(nil)

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,7 +22,8 @@ import (
 //   - a user: everything with the volumes and directories it owns; make new ones in
 //     the root of the tree and in directories it owns, which are then its own; take
 //     its own things back from the trash or purge them; change its own password;
-//     look at the state of the cluster. Lists show it only what is its own.
+//     look at the state of the cluster. Lists show it only what is its own;
+//   - a user with a directory: the same, but it creates only there (userdirectory.go).
 //
 // Limits of operations, owners, settings, join tokens and other users are the
 // administrators'. The table in rpcs.go says it for each call; here are its rules.
@@ -116,6 +118,9 @@ func (r rights) place(ctx context.Context, path string, kind catalog.MediumKind)
 	if err := reserved(path, kind); err != nil {
 		return err
 	}
+	if err := r.confined(ctx, path, kind); err != nil {
+		return err
+	}
 	for p := catalog.ParentPath(path); p != ""; p = catalog.ParentPath(p) {
 		e, err := r.b.cat.Entry(ctx, p)
 		if errors.Is(err, atoll.ErrNotExist) {
@@ -176,9 +181,9 @@ func (r rights) createVolume(ctx context.Context, q *atollv1.CreateVolumeRequest
 		return err
 	}
 	if name, ok := strings.CutPrefix(q.Name, r.user+"/"); ok && q.Kind == string(catalog.KindDB) && resp.Numbered(name) {
-		return nil // the user's numbered databases of Redis, whoever has made the directory
+		return r.confined(ctx, q.Name, catalog.KindDB) // the user's numbered databases of Redis, whoever has made the directory
 	}
-	return r.place(ctx, q.Name, catalog.MediumKind(q.Kind))
+	return r.place(ctx, q.Name, cmp.Or(catalog.MediumKind(q.Kind), catalog.KindVolume))
 }
 
 func (r rights) checkVolume(ctx context.Context, q *atollv1.CheckVolumeRequest) error {

@@ -81,6 +81,9 @@ func allRPCs() []rpc {
 		{procedure: rpcs.VolumeServiceMoveVolumeProcedure, who: admins, medium: "name", primary: find((*Backend).findToMove)},
 		{procedure: rpcs.VolumeServiceAttachVolumeProcedure, who: owner, medium: "name", primary: (*Backend).findVolume},
 		{procedure: rpcs.VolumeServiceFenceVolumeProcedure, who: owner, medium: "name", primary: (*Backend).findVolume},
+		{procedure: rpcs.VolumeServiceFreezeVolumeProcedure, who: owner, medium: "name"}, // it waits, so it relays itself (freeze.go)
+		{procedure: rpcs.VolumeServiceThawVolumeProcedure, who: owner, medium: "name", primary: (*Backend).findMedium},
+		{procedure: rpcs.VolumeServiceWatchFreezeProcedure, who: owner, medium: "name"}, // as FreezeVolume
 
 		{procedure: rpcs.VersionServiceCreateVersionProcedure, who: owner, medium: "media"}, // it may involve several primaries (groups.go)
 		{procedure: rpcs.VersionServiceHoldGroupProcedure, who: admins},
@@ -107,7 +110,7 @@ func allRPCs() []rpc {
 		{procedure: rpcs.NamespaceServiceRenameProcedure, who: owner, medium: "from", rule: rule(rights.rename), primary: (*Backend).findMedium},
 		{procedure: rpcs.NamespaceServiceChangeOwnerProcedure, who: admins},
 		{procedure: rpcs.NamespaceServiceSetPropertiesProcedure, who: owner, medium: "path"},
-		{procedure: rpcs.NamespaceServiceSetLimitsProcedure, who: admins, medium: "name", primary: (*Backend).findVolume},
+		{procedure: rpcs.NamespaceServiceSetLimitsProcedure, who: owner, medium: "name", rule: rule(rights.setLimits), primary: (*Backend).findVolume},
 		{procedure: rpcs.NamespaceServiceSetQuotaProcedure, who: admins, medium: "name", primary: (*Backend).findMedium},
 
 		{procedure: rpcs.TrashServiceMoveToTrashProcedure, who: owner, medium: "name", primary: (*Backend).findMedium},

@@ -32,17 +32,20 @@ func (b *Backend) Authenticate(ctx context.Context, r *atollv1.AuthenticateReque
 }
 
 func userMessage(u catalog.User) *atollv1.User {
-	return &atollv1.User{QuotaBytes: u.Quota, Name: u.Name, HasPassword: u.Hash != "", Strict: u.Strict, Admin: u.Admin, Created: timestamppb.New(u.Created)}
+	return &atollv1.User{QuotaBytes: u.Quota, Directory: u.Directory, Name: u.Name, HasPassword: u.Hash != "", Strict: u.Strict, Admin: u.Admin, Created: timestamppb.New(u.Created)}
 }
 
 // CreateUser implements api.Users.
 func (b *Backend) CreateUser(ctx context.Context, r *atollv1.CreateUserRequest) (*atollv1.User, error) {
-	u := catalog.User{Name: r.Name, Strict: r.Strict, Admin: r.Admin}
+	u := catalog.User{Name: r.Name, Strict: r.Strict, Admin: r.Admin, Directory: r.Directory}
 	if r.Strict && r.Password == "" {
 		return nil, api.WithHint(fmt.Errorf("user %q: a strict user without a password could never log in: %w", r.Name, atoll.ErrInvalid), "set a password, or omit strict")
 	}
 	var err error
 	if u.Hash, err = b.logins.HashPassword(ctx, r.Name, r.Password); err != nil {
+		return nil, err
+	}
+	if err := b.makeUserDirectory(ctx, u); err != nil {
 		return nil, err
 	}
 	u, err = b.cat.CreateUser(ctx, u)
@@ -91,6 +94,9 @@ func (b *Backend) UpdateUser(ctx context.Context, r *atollv1.UpdateUserRequest) 
 		}
 		if r.Admin != nil {
 			u.Admin = *r.Admin
+		}
+		if err := checkNotAdmin(u); err != nil {
+			return nil, err
 		}
 		if u.Strict && u.Hash == "" {
 			return nil, api.WithHint(fmt.Errorf("user %q: a strict user without a password could never log in: %w", r.Name, atoll.ErrInvalid), "set a password, or omit strict")

@@ -4543,6 +4543,302 @@ func (x *FenceVolumeResponse) GetFenced() []*Attachment {
 	return nil
 }
 
+type FreezeVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FreezeVolumeRequest) Reset() {
+	*x = FreezeVolumeRequest{}
+	mi := &file_atoll_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FreezeVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FreezeVolumeRequest) ProtoMessage() {}
+
+func (x *FreezeVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FreezeVolumeRequest.ProtoReflect.Descriptor instead.
+func (*FreezeVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{65}
+}
+
+func (x *FreezeVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *FreezeVolumeRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type FreezeVolumeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hosts         []string               `protobuf:"bytes,1,rep,name=hosts,proto3" json:"hosts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FreezeVolumeResponse) Reset() {
+	*x = FreezeVolumeResponse{}
+	mi := &file_atoll_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FreezeVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FreezeVolumeResponse) ProtoMessage() {}
+
+func (x *FreezeVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FreezeVolumeResponse.ProtoReflect.Descriptor instead.
+func (*FreezeVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{66}
+}
+
+func (x *FreezeVolumeResponse) GetHosts() []string {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
+type ThawVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ThawVolumeRequest) Reset() {
+	*x = ThawVolumeRequest{}
+	mi := &file_atoll_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ThawVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ThawVolumeRequest) ProtoMessage() {}
+
+func (x *ThawVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ThawVolumeRequest.ProtoReflect.Descriptor instead.
+func (*ThawVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *ThawVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ThawVolumeRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type ThawVolumeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ThawVolumeResponse) Reset() {
+	*x = ThawVolumeResponse{}
+	mi := &file_atoll_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ThawVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ThawVolumeResponse) ProtoMessage() {}
+
+func (x *ThawVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ThawVolumeResponse.ProtoReflect.Descriptor instead.
+func (*ThawVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{68}
+}
+
+type WatchFreezeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Host          string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`   // as in the caller's attachment
+	Id            string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`       // of the freeze that the caller has carried out; empty for none
+	Error         string                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"` // why that freeze failed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchFreezeRequest) Reset() {
+	*x = WatchFreezeRequest{}
+	mi := &file_atoll_proto_msgTypes[69]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchFreezeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchFreezeRequest) ProtoMessage() {}
+
+func (x *WatchFreezeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[69]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchFreezeRequest.ProtoReflect.Descriptor instead.
+func (*WatchFreezeRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{69}
+}
+
+func (x *WatchFreezeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *WatchFreezeRequest) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *WatchFreezeRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *WatchFreezeRequest) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+type WatchFreezeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchFreezeResponse) Reset() {
+	*x = WatchFreezeResponse{}
+	mi := &file_atoll_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchFreezeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchFreezeResponse) ProtoMessage() {}
+
+func (x *WatchFreezeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchFreezeResponse.ProtoReflect.Descriptor instead.
+func (*WatchFreezeResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{70}
+}
+
+func (x *WatchFreezeResponse) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 type CreateVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -4562,7 +4858,7 @@ type CreateVolumeRequest struct {
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4574,7 +4870,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[65]
+	mi := &file_atoll_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4587,7 +4883,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{65}
+	return file_atoll_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *CreateVolumeRequest) GetName() string {
@@ -4677,7 +4973,7 @@ type SetRedundancyRequest struct {
 
 func (x *SetRedundancyRequest) Reset() {
 	*x = SetRedundancyRequest{}
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4689,7 +4985,7 @@ func (x *SetRedundancyRequest) String() string {
 func (*SetRedundancyRequest) ProtoMessage() {}
 
 func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[66]
+	mi := &file_atoll_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4702,7 +4998,7 @@ func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRedundancyRequest.ProtoReflect.Descriptor instead.
 func (*SetRedundancyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{66}
+	return file_atoll_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SetRedundancyRequest) GetName() string {
@@ -4728,7 +5024,7 @@ type RecoverVolumeRequest struct {
 
 func (x *RecoverVolumeRequest) Reset() {
 	*x = RecoverVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4740,7 +5036,7 @@ func (x *RecoverVolumeRequest) String() string {
 func (*RecoverVolumeRequest) ProtoMessage() {}
 
 func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[67]
+	mi := &file_atoll_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4753,7 +5049,7 @@ func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RecoverVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{67}
+	return file_atoll_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RecoverVolumeRequest) GetName() string {
@@ -4774,7 +5070,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4786,7 +5082,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[68]
+	mi := &file_atoll_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4799,7 +5095,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{68}
+	return file_atoll_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *MoveVolumeRequest) GetName() string {
@@ -4834,7 +5130,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4846,7 +5142,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[69]
+	mi := &file_atoll_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4859,7 +5155,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{69}
+	return file_atoll_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListVolumesRequest) GetAfter() string {
@@ -4892,7 +5188,7 @@ type CountMediaRequest struct {
 
 func (x *CountMediaRequest) Reset() {
 	*x = CountMediaRequest{}
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4904,7 +5200,7 @@ func (x *CountMediaRequest) String() string {
 func (*CountMediaRequest) ProtoMessage() {}
 
 func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[70]
+	mi := &file_atoll_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4917,7 +5213,7 @@ func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaRequest.ProtoReflect.Descriptor instead.
 func (*CountMediaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{70}
+	return file_atoll_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CountMediaRequest) GetNames() []string {
@@ -4936,7 +5232,7 @@ type CountMediaResponse struct {
 
 func (x *CountMediaResponse) Reset() {
 	*x = CountMediaResponse{}
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4948,7 +5244,7 @@ func (x *CountMediaResponse) String() string {
 func (*CountMediaResponse) ProtoMessage() {}
 
 func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[71]
+	mi := &file_atoll_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4961,7 +5257,7 @@ func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaResponse.ProtoReflect.Descriptor instead.
 func (*CountMediaResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{71}
+	return file_atoll_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CountMediaResponse) GetVolumes() []*Volume {
@@ -4981,7 +5277,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4993,7 +5289,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[72]
+	mi := &file_atoll_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5006,7 +5302,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{72}
+	return file_atoll_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -5033,7 +5329,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5045,7 +5341,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[73]
+	mi := &file_atoll_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5058,7 +5354,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{73}
+	return file_atoll_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -5086,7 +5382,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5098,7 +5394,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5111,7 +5407,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{74}
+	return file_atoll_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -5146,7 +5442,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5158,7 +5454,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5171,7 +5467,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{75}
+	return file_atoll_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -5206,7 +5502,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5218,7 +5514,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5231,7 +5527,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{76}
+	return file_atoll_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -5266,7 +5562,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5278,7 +5574,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5291,7 +5587,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{77}
+	return file_atoll_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -5330,7 +5626,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5342,7 +5638,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5355,7 +5651,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{78}
+	return file_atoll_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -5433,7 +5729,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5445,7 +5741,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5458,7 +5754,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{79}
+	return file_atoll_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -5600,7 +5896,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5612,7 +5908,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5625,7 +5921,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{80}
+	return file_atoll_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -5672,7 +5968,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5684,7 +5980,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5697,7 +5993,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{81}
+	return file_atoll_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -5717,7 +6013,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5729,7 +6025,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5742,7 +6038,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{82}
+	return file_atoll_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -5767,7 +6063,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5779,7 +6075,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5792,7 +6088,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{83}
+	return file_atoll_proto_rawDescGZIP(), []int{89}
 }
 
 type SettleGroupRequest struct {
@@ -5805,7 +6101,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5817,7 +6113,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5830,7 +6126,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{84}
+	return file_atoll_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -5858,7 +6154,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5870,7 +6166,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5883,7 +6179,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{85}
+	return file_atoll_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -5919,7 +6215,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5931,7 +6227,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5944,7 +6240,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{86}
+	return file_atoll_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -5987,7 +6283,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5999,7 +6295,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6012,7 +6308,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{87}
+	return file_atoll_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -6054,7 +6350,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6066,7 +6362,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6079,7 +6375,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{88}
+	return file_atoll_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -6114,7 +6410,7 @@ type DeleteVersionResponse struct {
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6126,7 +6422,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6139,7 +6435,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{89}
+	return file_atoll_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -6172,7 +6468,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6184,7 +6480,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6197,7 +6493,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{90}
+	return file_atoll_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -6217,7 +6513,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6229,7 +6525,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6242,7 +6538,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{91}
+	return file_atoll_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -6269,7 +6565,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6281,7 +6577,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6294,7 +6590,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{92}
+	return file_atoll_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -6325,7 +6621,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6337,7 +6633,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6350,7 +6646,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{93}
+	return file_atoll_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -6404,7 +6700,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6416,7 +6712,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6429,7 +6725,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{94}
+	return file_atoll_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -6449,7 +6745,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6461,7 +6757,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6474,7 +6770,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{95}
+	return file_atoll_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -6500,7 +6796,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6512,7 +6808,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6525,7 +6821,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{96}
+	return file_atoll_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -6548,7 +6844,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6560,7 +6856,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6573,7 +6869,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{97}
+	return file_atoll_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Child) GetName() string {
@@ -6625,7 +6921,7 @@ type DiffRequest struct {
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6637,7 +6933,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6650,7 +6946,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{98}
+	return file_atoll_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -6706,7 +7002,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6718,7 +7014,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6731,7 +7027,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{99}
+	return file_atoll_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -6766,7 +7062,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6778,7 +7074,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6791,7 +7087,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{100}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -6826,7 +7122,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6838,7 +7134,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6851,7 +7147,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{101}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -6885,7 +7181,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6897,7 +7193,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6910,7 +7206,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{102}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -6936,7 +7232,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6948,7 +7244,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6961,7 +7257,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{103}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -6984,7 +7280,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6996,7 +7292,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7009,7 +7305,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -7058,7 +7354,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7070,7 +7366,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7083,7 +7379,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -7121,7 +7417,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7133,7 +7429,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7146,7 +7442,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -7201,7 +7497,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7213,7 +7509,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7226,7 +7522,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -7251,7 +7547,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7263,7 +7559,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7276,7 +7572,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 type KeepImportRequest struct {
@@ -7289,7 +7585,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7301,7 +7597,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7314,7 +7610,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -7339,7 +7635,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7351,7 +7647,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7364,7 +7660,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 type Entry struct {
@@ -7389,7 +7685,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7401,7 +7697,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7414,7 +7710,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *Entry) GetPath() string {
@@ -7519,7 +7815,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7531,7 +7827,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7544,7 +7840,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -7577,7 +7873,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7589,7 +7885,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7602,7 +7898,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -7620,7 +7916,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7632,7 +7928,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7645,7 +7941,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 type ListDirectoryRequest struct {
@@ -7660,7 +7956,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7672,7 +7968,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7685,7 +7981,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -7726,7 +8022,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7738,7 +8034,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7751,7 +8047,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -7778,7 +8074,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7790,7 +8086,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7803,7 +8099,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -7832,7 +8128,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7844,7 +8140,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7857,7 +8153,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -7898,7 +8194,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7910,7 +8206,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7923,7 +8219,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -7950,7 +8246,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7962,7 +8258,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7975,7 +8271,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -8007,7 +8303,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8019,7 +8315,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8032,7 +8328,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -8088,7 +8384,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8100,7 +8396,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8113,7 +8409,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -8148,7 +8444,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8160,7 +8456,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8173,7 +8469,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -8207,7 +8503,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8219,7 +8515,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8232,7 +8528,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -8259,7 +8555,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8271,7 +8567,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8284,7 +8580,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -8320,7 +8616,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8332,7 +8628,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8345,7 +8641,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -8436,7 +8732,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8448,7 +8744,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8461,7 +8757,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -8495,7 +8791,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8507,7 +8803,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8520,7 +8816,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -8547,7 +8843,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8559,7 +8855,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8572,7 +8868,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -8601,7 +8897,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8613,7 +8909,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8626,7 +8922,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -8668,7 +8964,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8680,7 +8976,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8693,7 +8989,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -8727,7 +9023,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8739,7 +9035,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8752,7 +9048,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -8778,13 +9074,14 @@ type User struct {
 	Created       *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=created,proto3" json:"created,omitempty"`
 	QuotaBytes    int64                  `protobuf:"varint,6,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"` // for all that the user owns; 0: none
 	UsedBytes     int64                  `protobuf:"varint,7,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`    // by that, one replica; set in lists and where there is a quota
+	Directory     string                 `protobuf:"bytes,100,opt,name=directory,proto3" json:"directory,omitempty"`                    // if set, the user creates only in it, and sets rate limits there
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8796,7 +9093,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8809,7 +9106,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *User) GetName() string {
@@ -8861,19 +9158,27 @@ func (x *User) GetUsedBytes() int64 {
 	return 0
 }
 
+func (x *User) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
 type CreateUserRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Password      string                 `protobuf:"bytes,2,opt,name=password,proto3" json:"password,omitempty"`
 	Strict        bool                   `protobuf:"varint,3,opt,name=strict,proto3" json:"strict,omitempty"`
 	Admin         bool                   `protobuf:"varint,4,opt,name=admin,proto3" json:"admin,omitempty"`
+	Directory     string                 `protobuf:"bytes,100,opt,name=directory,proto3" json:"directory,omitempty"` // as in User; it is created for the user
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8885,7 +9190,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8898,7 +9203,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -8929,6 +9234,13 @@ func (x *CreateUserRequest) GetAdmin() bool {
 	return false
 }
 
+func (x *CreateUserRequest) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
 type ListUsersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -8937,7 +9249,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8949,7 +9261,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8962,7 +9274,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 type ListUsersResponse struct {
@@ -8974,7 +9286,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8986,7 +9298,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8999,7 +9311,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -9021,7 +9333,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9033,7 +9345,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9046,7 +9358,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -9087,7 +9399,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9099,7 +9411,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9112,7 +9424,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -9139,7 +9451,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9151,7 +9463,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9164,7 +9476,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -9193,7 +9505,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9205,7 +9517,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9218,7 +9530,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -9258,7 +9570,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9270,7 +9582,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9283,7 +9595,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -9301,7 +9613,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9313,7 +9625,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9326,7 +9638,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 type Task struct {
@@ -9348,7 +9660,7 @@ type Task struct {
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9360,7 +9672,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9373,7 +9685,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *Task) GetId() string {
@@ -9462,7 +9774,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9474,7 +9786,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9487,7 +9799,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -9506,7 +9818,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9518,7 +9830,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9531,7 +9843,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -9550,7 +9862,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9562,7 +9874,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9575,7 +9887,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -9594,7 +9906,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9606,7 +9918,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9619,7 +9931,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{147}
+	return file_atoll_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -9645,7 +9957,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9657,7 +9969,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9670,7 +9982,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *MountRequest) GetName() string {
@@ -9728,7 +10040,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9740,7 +10052,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9753,7 +10065,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *MountInfo) GetName() string {
@@ -9801,7 +10113,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9813,7 +10125,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9826,7 +10138,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -9851,7 +10163,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9863,7 +10175,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9876,7 +10188,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{157}
 }
 
 type ListMountsRequest struct {
@@ -9887,7 +10199,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9899,7 +10211,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9912,7 +10224,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{158}
 }
 
 type ListMountsResponse struct {
@@ -9924,7 +10236,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9936,7 +10248,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9949,7 +10261,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{153}
+	return file_atoll_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -9968,7 +10280,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9980,7 +10292,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9993,7 +10305,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{154}
+	return file_atoll_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -10015,7 +10327,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10027,7 +10339,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10040,7 +10352,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{155}
+	return file_atoll_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -10091,7 +10403,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10103,7 +10415,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10116,7 +10428,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{156}
+	return file_atoll_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -10213,7 +10525,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10225,7 +10537,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10238,7 +10550,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{157}
+	return file_atoll_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -10264,7 +10576,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10276,7 +10588,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10289,7 +10601,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{158}
+	return file_atoll_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -10308,7 +10620,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10320,7 +10632,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10333,7 +10645,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{159}
+	return file_atoll_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -10351,7 +10663,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10363,7 +10675,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10376,7 +10688,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{160}
+	return file_atoll_proto_rawDescGZIP(), []int{166}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -10396,7 +10708,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10408,7 +10720,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10421,7 +10733,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{161}
+	return file_atoll_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -10489,7 +10801,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10501,7 +10813,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10514,7 +10826,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{162}
+	return file_atoll_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -10540,7 +10852,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10552,7 +10864,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10565,7 +10877,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{163}
+	return file_atoll_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -10630,7 +10942,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10642,7 +10954,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10655,7 +10967,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{164}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -10744,7 +11056,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10756,7 +11068,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10769,7 +11081,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{165}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -10790,7 +11102,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10802,7 +11114,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10815,7 +11127,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{166}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -10855,7 +11167,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10867,7 +11179,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10880,7 +11192,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{167}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *Client) GetProtocol() string {
@@ -10953,7 +11265,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10965,7 +11277,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10978,7 +11290,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -11036,7 +11348,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11048,7 +11360,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11061,7 +11373,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -11098,7 +11410,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11110,7 +11422,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11123,7 +11435,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *Key) GetKey() []byte {
@@ -11174,7 +11486,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11186,7 +11498,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11199,7 +11511,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -11249,7 +11561,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11261,7 +11573,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11274,7 +11586,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -11321,7 +11633,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11333,7 +11645,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11346,7 +11658,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -11409,7 +11721,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11421,7 +11733,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11434,7 +11746,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -11467,7 +11779,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11479,7 +11791,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11492,7 +11804,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -11510,7 +11822,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11522,7 +11834,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11535,7 +11847,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{182}
 }
 
 type AddNodeResponse struct {
@@ -11548,7 +11860,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11560,7 +11872,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11573,7 +11885,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -11984,7 +12296,23 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\"C\n" +
 	"\x13FenceVolumeResponse\x12,\n" +
-	"\x06fenced\x18\x01 \x03(\v2\x14.atoll.v1.AttachmentR\x06fenced\"\xbd\x03\n" +
+	"\x06fenced\x18\x01 \x03(\v2\x14.atoll.v1.AttachmentR\x06fenced\"9\n" +
+	"\x13FreezeVolumeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\",\n" +
+	"\x14FreezeVolumeResponse\x12\x14\n" +
+	"\x05hosts\x18\x01 \x03(\tR\x05hosts\"7\n" +
+	"\x11ThawVolumeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\x14\n" +
+	"\x12ThawVolumeResponse\"b\n" +
+	"\x12WatchFreezeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04host\x18\x02 \x01(\tR\x04host\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"%\n" +
+	"\x13WatchFreezeResponse\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xbd\x03\n" +
 	"\x13CreateVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -12342,7 +12670,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x03all\x18\x03 \x01(\bR\x03all\"D\n" +
 	"\x12PurgeTrashResponse\x12\x18\n" +
 	"\aremoved\x18\x01 \x01(\x05R\aremoved\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xe1\x01\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xff\x01\n" +
 	"\x04User\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fhas_password\x18\x02 \x01(\bR\vhasPassword\x12\x16\n" +
@@ -12352,12 +12680,14 @@ const file_atoll_proto_rawDesc = "" +
 	"\vquota_bytes\x18\x06 \x01(\x03R\n" +
 	"quotaBytes\x12\x1d\n" +
 	"\n" +
-	"used_bytes\x18\a \x01(\x03R\tusedBytes\"q\n" +
+	"used_bytes\x18\a \x01(\x03R\tusedBytes\x12\x1c\n" +
+	"\tdirectory\x18d \x01(\tR\tdirectory\"\x8f\x01\n" +
 	"\x11CreateUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bpassword\x18\x02 \x01(\tR\bpassword\x12\x16\n" +
 	"\x06strict\x18\x03 \x01(\bR\x06strict\x12\x14\n" +
-	"\x05admin\x18\x04 \x01(\bR\x05admin\"\x12\n" +
+	"\x05admin\x18\x04 \x01(\bR\x05admin\x12\x1c\n" +
+	"\tdirectory\x18d \x01(\tR\tdirectory\"\x12\n" +
 	"\x10ListUsersRequest\"9\n" +
 	"\x11ListUsersResponse\x12$\n" +
 	"\x05users\x18\x01 \x03(\v2\x0e.atoll.v1.UserR\x05users\"\xa2\x01\n" +
@@ -12589,7 +12919,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\rBackupCluster\x12\x1e.atoll.v1.BackupClusterRequest\x1a\x1f.atoll.v1.BackupClusterResponse0\x01\x12<\n" +
 	"\n" +
 	"ListEvents\x12\x1b.atoll.v1.ListEventsRequest\x1a\x0f.atoll.v1.Event0\x01\x12>\n" +
-	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xda\x06\n" +
+	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xbe\b\n" +
 	"\rVolumeService\x12?\n" +
 	"\fCreateVolume\x12\x1d.atoll.v1.CreateVolumeRequest\x1a\x10.atoll.v1.Volume\x12J\n" +
 	"\vListVolumes\x12\x1c.atoll.v1.ListVolumesRequest\x1a\x1d.atoll.v1.ListVolumesResponse\x129\n" +
@@ -12604,7 +12934,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"MoveVolume\x12\x1b.atoll.v1.MoveVolumeRequest\x1a\x10.atoll.v1.Volume\x12M\n" +
 	"\fAttachVolume\x12\x1d.atoll.v1.AttachVolumeRequest\x1a\x1e.atoll.v1.AttachVolumeResponse\x12J\n" +
-	"\vFenceVolume\x12\x1c.atoll.v1.FenceVolumeRequest\x1a\x1d.atoll.v1.FenceVolumeResponse2\xe3\t\n" +
+	"\vFenceVolume\x12\x1c.atoll.v1.FenceVolumeRequest\x1a\x1d.atoll.v1.FenceVolumeResponse\x12M\n" +
+	"\fFreezeVolume\x12\x1d.atoll.v1.FreezeVolumeRequest\x1a\x1e.atoll.v1.FreezeVolumeResponse\x12G\n" +
+	"\n" +
+	"ThawVolume\x12\x1b.atoll.v1.ThawVolumeRequest\x1a\x1c.atoll.v1.ThawVolumeResponse\x12J\n" +
+	"\vWatchFreeze\x12\x1c.atoll.v1.WatchFreezeRequest\x1a\x1d.atoll.v1.WatchFreezeResponse2\xe3\t\n" +
 	"\x0eVersionService\x12P\n" +
 	"\rCreateVersion\x12\x1e.atoll.v1.CreateVersionRequest\x1a\x1f.atoll.v1.CreateVersionResponse\x12D\n" +
 	"\tHoldGroup\x12\x1a.atoll.v1.HoldGroupRequest\x1a\x1b.atoll.v1.HoldGroupResponse\x12L\n" +
@@ -12685,7 +13019,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 186)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 192)
 var file_atoll_proto_goTypes = []any{
 	(*ErrorDetail)(nil),               // 0: atoll.v1.ErrorDetail
 	(*GetStatusRequest)(nil),          // 1: atoll.v1.GetStatusRequest
@@ -12752,243 +13086,249 @@ var file_atoll_proto_goTypes = []any{
 	(*AttachVolumeResponse)(nil),      // 62: atoll.v1.AttachVolumeResponse
 	(*FenceVolumeRequest)(nil),        // 63: atoll.v1.FenceVolumeRequest
 	(*FenceVolumeResponse)(nil),       // 64: atoll.v1.FenceVolumeResponse
-	(*CreateVolumeRequest)(nil),       // 65: atoll.v1.CreateVolumeRequest
-	(*SetRedundancyRequest)(nil),      // 66: atoll.v1.SetRedundancyRequest
-	(*RecoverVolumeRequest)(nil),      // 67: atoll.v1.RecoverVolumeRequest
-	(*MoveVolumeRequest)(nil),         // 68: atoll.v1.MoveVolumeRequest
-	(*ListVolumesRequest)(nil),        // 69: atoll.v1.ListVolumesRequest
-	(*CountMediaRequest)(nil),         // 70: atoll.v1.CountMediaRequest
-	(*CountMediaResponse)(nil),        // 71: atoll.v1.CountMediaResponse
-	(*ListVolumesResponse)(nil),       // 72: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),          // 73: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),       // 74: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),       // 75: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),      // 76: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),        // 77: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),       // 78: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                   // 79: atoll.v1.Version
-	(*CreateVersionRequest)(nil),      // 80: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),     // 81: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),          // 82: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),         // 83: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),        // 84: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),       // 85: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),      // 86: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),      // 87: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),      // 88: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),     // 89: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),     // 90: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),     // 91: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),    // 92: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),       // 93: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),            // 94: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),       // 95: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),      // 96: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                     // 97: atoll.v1.Child
-	(*DiffRequest)(nil),               // 98: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),              // 99: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                 // 100: atoll.v1.KeyChange
-	(*Extent)(nil),                    // 101: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),        // 102: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),       // 103: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),        // 104: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),       // 105: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),       // 106: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),        // 107: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),       // 108: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),         // 109: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),        // 110: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                     // 111: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),      // 112: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),    // 113: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),   // 114: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),      // 115: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),     // 116: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),           // 117: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),             // 118: atoll.v1.RenameRequest
-	(*ChangeOwnerRequest)(nil),        // 119: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),      // 120: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                    // 121: atoll.v1.Limits
-	(*Limit)(nil),                     // 122: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),           // 123: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                     // 124: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),          // 125: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),                // 126: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),        // 127: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),          // 128: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),         // 129: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),       // 130: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),         // 131: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),        // 132: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                      // 133: atoll.v1.User
-	(*CreateUserRequest)(nil),         // 134: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),          // 135: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),         // 136: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),         // 137: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),       // 138: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),        // 139: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),       // 140: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),         // 141: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),        // 142: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                      // 143: atoll.v1.Task
-	(*ListTasksRequest)(nil),          // 144: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),         // 145: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),            // 146: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),         // 147: atoll.v1.CancelTaskRequest
-	(*MountRequest)(nil),              // 148: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 149: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 150: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 151: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 152: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 153: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 154: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 155: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 156: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 157: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 158: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 159: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 160: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 161: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 162: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 163: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 164: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 165: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 166: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 167: atoll.v1.Client
-	(*ListKeysRequest)(nil),           // 168: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 169: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 170: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 171: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 172: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 173: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 174: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 175: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 176: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 177: atoll.v1.AddNodeResponse
-	nil,                               // 178: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 179: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 180: atoll.v1.Version.PropertiesEntry
-	nil,                               // 181: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 182: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 183: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 184: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 185: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 186: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 187: google.protobuf.Duration
+	(*FreezeVolumeRequest)(nil),       // 65: atoll.v1.FreezeVolumeRequest
+	(*FreezeVolumeResponse)(nil),      // 66: atoll.v1.FreezeVolumeResponse
+	(*ThawVolumeRequest)(nil),         // 67: atoll.v1.ThawVolumeRequest
+	(*ThawVolumeResponse)(nil),        // 68: atoll.v1.ThawVolumeResponse
+	(*WatchFreezeRequest)(nil),        // 69: atoll.v1.WatchFreezeRequest
+	(*WatchFreezeResponse)(nil),       // 70: atoll.v1.WatchFreezeResponse
+	(*CreateVolumeRequest)(nil),       // 71: atoll.v1.CreateVolumeRequest
+	(*SetRedundancyRequest)(nil),      // 72: atoll.v1.SetRedundancyRequest
+	(*RecoverVolumeRequest)(nil),      // 73: atoll.v1.RecoverVolumeRequest
+	(*MoveVolumeRequest)(nil),         // 74: atoll.v1.MoveVolumeRequest
+	(*ListVolumesRequest)(nil),        // 75: atoll.v1.ListVolumesRequest
+	(*CountMediaRequest)(nil),         // 76: atoll.v1.CountMediaRequest
+	(*CountMediaResponse)(nil),        // 77: atoll.v1.CountMediaResponse
+	(*ListVolumesResponse)(nil),       // 78: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),          // 79: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),       // 80: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),       // 81: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),      // 82: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),        // 83: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),       // 84: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                   // 85: atoll.v1.Version
+	(*CreateVersionRequest)(nil),      // 86: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),     // 87: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),          // 88: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),         // 89: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),        // 90: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),       // 91: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),      // 92: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),      // 93: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),      // 94: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),     // 95: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),     // 96: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),     // 97: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),    // 98: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),       // 99: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),            // 100: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),       // 101: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),      // 102: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                     // 103: atoll.v1.Child
+	(*DiffRequest)(nil),               // 104: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),              // 105: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                 // 106: atoll.v1.KeyChange
+	(*Extent)(nil),                    // 107: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),        // 108: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),       // 109: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),        // 110: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),       // 111: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),       // 112: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),        // 113: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),       // 114: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),         // 115: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),        // 116: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                     // 117: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),      // 118: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),    // 119: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),   // 120: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),      // 121: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),     // 122: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),           // 123: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),             // 124: atoll.v1.RenameRequest
+	(*ChangeOwnerRequest)(nil),        // 125: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),      // 126: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                    // 127: atoll.v1.Limits
+	(*Limit)(nil),                     // 128: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),           // 129: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                     // 130: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),          // 131: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),                // 132: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),        // 133: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),          // 134: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),         // 135: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),       // 136: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),         // 137: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),        // 138: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                      // 139: atoll.v1.User
+	(*CreateUserRequest)(nil),         // 140: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),          // 141: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),         // 142: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),         // 143: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),       // 144: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),        // 145: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),       // 146: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),         // 147: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),        // 148: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                      // 149: atoll.v1.Task
+	(*ListTasksRequest)(nil),          // 150: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),         // 151: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),            // 152: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),         // 153: atoll.v1.CancelTaskRequest
+	(*MountRequest)(nil),              // 154: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 155: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 156: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 157: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 158: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 159: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 160: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 161: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 162: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 163: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 164: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 165: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 166: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 167: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 168: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 169: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 170: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 171: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 172: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 173: atoll.v1.Client
+	(*ListKeysRequest)(nil),           // 174: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 175: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 176: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 177: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 178: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 179: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 180: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 181: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 182: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 183: atoll.v1.AddNodeResponse
+	nil,                               // 184: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 185: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 186: atoll.v1.Version.PropertiesEntry
+	nil,                               // 187: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 188: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 189: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 190: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 191: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 192: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 193: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	7,   // 0: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	186, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	192, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	4,   // 2: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	5,   // 3: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	6,   // 4: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	3,   // 5: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
-	187, // 6: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	186, // 7: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	186, // 8: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	193, // 6: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	192, // 7: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	192, // 8: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	10,  // 9: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	187, // 10: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	186, // 11: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	193, // 10: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	192, // 11: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	11,  // 12: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	16,  // 13: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	187, // 14: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	193, // 14: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	21,  // 15: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	187, // 16: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	186, // 17: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	193, // 16: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	192, // 17: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	28,  // 18: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	43,  // 19: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	39,  // 20: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	186, // 21: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	186, // 22: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	187, // 23: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	186, // 24: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	186, // 25: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	192, // 21: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	192, // 22: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	193, // 23: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	192, // 24: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	192, // 25: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	47,  // 26: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	186, // 27: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	186, // 28: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	186, // 29: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	186, // 30: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	186, // 31: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	192, // 27: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	192, // 28: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	192, // 29: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	192, // 30: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	192, // 31: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	56,  // 32: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	58,  // 33: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	57,  // 34: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	187, // 35: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	187, // 36: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	186, // 37: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	178, // 38: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	121, // 39: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	186, // 40: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	193, // 35: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	193, // 36: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	192, // 37: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	184, // 38: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	127, // 39: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	192, // 40: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	60,  // 41: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	186, // 42: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	192, // 42: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	60,  // 43: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	60,  // 44: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	179, // 45: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	121, // 46: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	185, // 45: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	127, // 46: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
 	59,  // 47: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
 	59,  // 48: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	186, // 49: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	186, // 50: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	180, // 51: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	181, // 52: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	79,  // 53: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	80,  // 54: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	79,  // 55: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	79,  // 56: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	79,  // 57: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	79,  // 58: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	182, // 59: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	97,  // 60: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	101, // 61: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	100, // 62: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	183, // 63: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	186, // 64: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	184, // 65: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	111, // 66: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	185, // 67: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	122, // 68: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	122, // 69: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	122, // 70: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	122, // 71: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	122, // 72: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	122, // 73: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	121, // 74: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	186, // 75: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	186, // 76: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	186, // 77: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	186, // 78: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	126, // 79: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	186, // 80: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	186, // 81: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	133, // 82: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	187, // 83: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	186, // 84: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	186, // 85: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	186, // 86: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	143, // 87: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	149, // 88: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	187, // 89: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	186, // 90: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	186, // 91: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	187, // 92: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	156, // 93: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	186, // 94: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	157, // 95: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	157, // 96: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	157, // 97: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	157, // 98: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	157, // 99: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	186, // 100: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	192, // 49: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	192, // 50: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	186, // 51: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	187, // 52: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	85,  // 53: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	86,  // 54: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	85,  // 55: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	85,  // 56: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	85,  // 57: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	85,  // 58: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	188, // 59: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	103, // 60: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	107, // 61: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	106, // 62: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	189, // 63: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	192, // 64: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	190, // 65: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	117, // 66: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	191, // 67: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	128, // 68: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	128, // 69: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	128, // 70: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	128, // 71: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	128, // 72: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	128, // 73: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	127, // 74: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	192, // 75: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	192, // 76: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	192, // 77: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	192, // 78: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	132, // 79: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	192, // 80: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	192, // 81: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	139, // 82: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	193, // 83: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	192, // 84: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	192, // 85: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	192, // 86: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	149, // 87: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	155, // 88: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	193, // 89: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	192, // 90: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	192, // 91: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	193, // 92: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	162, // 93: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	192, // 94: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	163, // 95: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	163, // 96: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	163, // 97: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	163, // 98: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	163, // 99: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	192, // 100: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
 	3,   // 101: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	164, // 102: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	167, // 103: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	186, // 104: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	170, // 105: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	186, // 106: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	170, // 107: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	173, // 108: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	186, // 109: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	173, // 110: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	187, // 111: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	170, // 102: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	173, // 103: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	192, // 104: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	176, // 105: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	192, // 106: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	176, // 107: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	179, // 108: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	192, // 109: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	179, // 110: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	193, // 111: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
 	1,   // 112: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
 	8,   // 113: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
 	12,  // 114: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
@@ -13013,158 +13353,164 @@ var file_atoll_proto_depIdxs = []int32{
 	50,  // 133: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
 	53,  // 134: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
 	54,  // 135: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	65,  // 136: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	69,  // 137: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	73,  // 138: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	70,  // 139: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	74,  // 140: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	75,  // 141: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	77,  // 142: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	66,  // 143: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	67,  // 144: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	68,  // 145: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	71,  // 136: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	75,  // 137: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	79,  // 138: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	76,  // 139: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	80,  // 140: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	81,  // 141: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	83,  // 142: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	72,  // 143: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	73,  // 144: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	74,  // 145: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
 	61,  // 146: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
 	63,  // 147: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	80,  // 148: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	82,  // 149: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	84,  // 150: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	85,  // 151: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	87,  // 152: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	88,  // 153: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	90,  // 154: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	91,  // 155: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	93,  // 156: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	94,  // 157: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	95,  // 158: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	98,  // 159: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	102, // 160: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	104, // 161: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	106, // 162: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	107, // 163: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	109, // 164: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	112, // 165: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	113, // 166: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	115, // 167: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	117, // 168: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	118, // 169: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	119, // 170: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	120, // 171: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	125, // 172: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	123, // 173: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	127, // 174: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	128, // 175: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	130, // 176: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	131, // 177: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	134, // 178: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	135, // 179: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	137, // 180: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	141, // 181: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	138, // 182: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	139, // 183: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	144, // 184: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	146, // 185: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	147, // 186: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	148, // 187: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	150, // 188: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	152, // 189: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	154, // 190: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	158, // 191: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	160, // 192: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	162, // 193: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	165, // 194: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	168, // 195: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	171, // 196: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	174, // 197: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	176, // 198: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	2,   // 199: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	9,   // 200: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	10,  // 201: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	10,  // 202: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	15,  // 203: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	20,  // 204: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	23,  // 205: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	25,  // 206: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	18,  // 207: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	27,  // 208: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	27,  // 209: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	27,  // 210: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	32,  // 211: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	34,  // 212: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	36,  // 213: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	38,  // 214: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	43,  // 215: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	38,  // 216: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	42,  // 217: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	46,  // 218: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	49,  // 219: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	51,  // 220: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	52,  // 221: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	55,  // 222: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	59,  // 223: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	72,  // 224: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	59,  // 225: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	71,  // 226: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	59,  // 227: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	76,  // 228: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	78,  // 229: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	59,  // 230: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	59,  // 231: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	59,  // 232: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	62,  // 233: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	64,  // 234: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	81,  // 235: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	83,  // 236: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	81,  // 237: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	86,  // 238: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	79,  // 239: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	89,  // 240: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	79,  // 241: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	92,  // 242: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	59,  // 243: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	143, // 244: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	96,  // 245: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	99,  // 246: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	103, // 247: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	105, // 248: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	79,  // 249: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	108, // 250: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	110, // 251: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	111, // 252: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	114, // 253: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	116, // 254: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	111, // 255: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	111, // 256: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	111, // 257: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	111, // 258: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	121, // 259: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	124, // 260: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	126, // 261: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	129, // 262: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	111, // 263: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	132, // 264: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	133, // 265: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	136, // 266: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	133, // 267: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	142, // 268: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	133, // 269: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	140, // 270: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	145, // 271: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	143, // 272: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	143, // 273: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	149, // 274: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	151, // 275: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	153, // 276: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	155, // 277: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	159, // 278: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	161, // 279: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	163, // 280: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	166, // 281: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	169, // 282: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	172, // 283: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	175, // 284: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	177, // 285: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	199, // [199:286] is the sub-list for method output_type
-	112, // [112:199] is the sub-list for method input_type
+	65,  // 148: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	67,  // 149: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	69,  // 150: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	86,  // 151: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	88,  // 152: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	90,  // 153: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	91,  // 154: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	93,  // 155: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	94,  // 156: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	96,  // 157: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	97,  // 158: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	99,  // 159: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	100, // 160: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	101, // 161: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	104, // 162: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	108, // 163: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	110, // 164: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	112, // 165: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	113, // 166: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	115, // 167: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	118, // 168: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	119, // 169: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	121, // 170: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	123, // 171: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	124, // 172: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	125, // 173: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	126, // 174: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	131, // 175: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	129, // 176: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	133, // 177: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	134, // 178: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	136, // 179: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	137, // 180: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	140, // 181: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	141, // 182: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	143, // 183: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	147, // 184: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	144, // 185: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	145, // 186: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	150, // 187: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	152, // 188: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	153, // 189: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	154, // 190: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	156, // 191: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	158, // 192: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	160, // 193: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	164, // 194: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	166, // 195: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	168, // 196: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	171, // 197: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	174, // 198: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	177, // 199: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	180, // 200: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	182, // 201: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	2,   // 202: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	9,   // 203: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	10,  // 204: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	10,  // 205: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	15,  // 206: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	20,  // 207: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	23,  // 208: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	25,  // 209: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	18,  // 210: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	27,  // 211: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	27,  // 212: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	27,  // 213: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	32,  // 214: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	34,  // 215: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	36,  // 216: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	38,  // 217: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	43,  // 218: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	38,  // 219: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	42,  // 220: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	46,  // 221: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	49,  // 222: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	51,  // 223: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	52,  // 224: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	55,  // 225: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	59,  // 226: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	78,  // 227: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	59,  // 228: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	77,  // 229: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	59,  // 230: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	82,  // 231: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	84,  // 232: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	59,  // 233: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	59,  // 234: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	59,  // 235: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	62,  // 236: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	64,  // 237: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	66,  // 238: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	68,  // 239: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	70,  // 240: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	87,  // 241: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	89,  // 242: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	87,  // 243: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	92,  // 244: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	85,  // 245: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	95,  // 246: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	85,  // 247: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	98,  // 248: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	59,  // 249: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	149, // 250: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	102, // 251: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	105, // 252: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	109, // 253: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	111, // 254: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	85,  // 255: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	114, // 256: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	116, // 257: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	117, // 258: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	120, // 259: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	122, // 260: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	117, // 261: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	117, // 262: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	117, // 263: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	117, // 264: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	127, // 265: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	130, // 266: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	132, // 267: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	135, // 268: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	117, // 269: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	138, // 270: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	139, // 271: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	142, // 272: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	139, // 273: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	148, // 274: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	139, // 275: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	146, // 276: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	151, // 277: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	149, // 278: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	149, // 279: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	155, // 280: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	157, // 281: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	159, // 282: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	161, // 283: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	165, // 284: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	167, // 285: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	169, // 286: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	172, // 287: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	175, // 288: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	178, // 289: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	181, // 290: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	183, // 291: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	202, // [202:292] is the sub-list for method output_type
+	112, // [112:202] is the sub-list for method input_type
 	112, // [112:112] is the sub-list for extension type_name
 	112, // [112:112] is the sub-list for extension extendee
 	0,   // [0:112] is the sub-list for field type_name
@@ -13177,17 +13523,17 @@ func file_atoll_proto_init() {
 	}
 	file_atoll_proto_msgTypes[17].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[59].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[87].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[111].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[137].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[163].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[93].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[117].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[143].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[169].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   186,
+			NumMessages:   192,
 			NumExtensions: 0,
 			NumServices:   11,
 		},

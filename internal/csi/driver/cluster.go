@@ -36,7 +36,7 @@ func (c *Cluster) Find(ctx context.Context, id string) (*atollv1.Entry, error) {
 // FindAny is Find, but also finds a medium that stays only for its snapshots. It does not find
 // databases, media in the trash, or media outside the directory.
 func (c *Cluster) FindAny(ctx context.Context, id string) (*atollv1.Entry, error) {
-	if parsed, err := atoll.ParseMediumID(id); err != nil || parsed.String() != id {
+	if !IsVolumeID(id) {
 		return nil, c.notFound(id)
 	}
 	e, err := Call(ctx, c.API.Names.GetEntry, &atollv1.GetEntryRequest{Id: id})
@@ -49,6 +49,12 @@ func (c *Cluster) FindAny(ctx context.Context, id string) (*atollv1.Entry, error
 		return nil, c.notFound(id)
 	}
 	return e, nil
+}
+
+// IsVolumeID reports whether text has the form of a volume ID.
+func IsVolumeID(text string) bool {
+	id, err := atoll.ParseMediumID(text)
+	return err == nil && id.String() == text
 }
 
 func (c *Cluster) notFound(id string) error {

@@ -1,6 +1,7 @@
 package mimei
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -83,6 +84,9 @@ func (m mimeiBackend) Login(ctx context.Context, name, password string) (mimei.U
 	u, missing := m.User(ctx, name) // first, so that its mark is no newer than the password
 	if _, err := m.Auth.Login(ctx, name, password); err != nil {
 		return mimei.User{}, err
+	}
+	if dir, err := m.Auth.Directory(ctx, name); err != nil || dir != "" { // MiMei's media lie outside it
+		return mimei.User{}, cmp.Or(err, fmt.Errorf("user %q is limited to a directory: %w", name, atoll.ErrDenied))
 	}
 	return u, missing
 }

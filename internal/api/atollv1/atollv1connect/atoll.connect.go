@@ -168,6 +168,15 @@ const (
 	// VolumeServiceFenceVolumeProcedure is the fully-qualified name of the VolumeService's FenceVolume
 	// RPC.
 	VolumeServiceFenceVolumeProcedure = "/atoll.v1.VolumeService/FenceVolume"
+	// VolumeServiceFreezeVolumeProcedure is the fully-qualified name of the VolumeService's
+	// FreezeVolume RPC.
+	VolumeServiceFreezeVolumeProcedure = "/atoll.v1.VolumeService/FreezeVolume"
+	// VolumeServiceThawVolumeProcedure is the fully-qualified name of the VolumeService's ThawVolume
+	// RPC.
+	VolumeServiceThawVolumeProcedure = "/atoll.v1.VolumeService/ThawVolume"
+	// VolumeServiceWatchFreezeProcedure is the fully-qualified name of the VolumeService's WatchFreeze
+	// RPC.
+	VolumeServiceWatchFreezeProcedure = "/atoll.v1.VolumeService/WatchFreeze"
 	// VersionServiceCreateVersionProcedure is the fully-qualified name of the VersionService's
 	// CreateVersion RPC.
 	VersionServiceCreateVersionProcedure = "/atoll.v1.VersionService/CreateVersion"
@@ -1105,6 +1114,15 @@ type VolumeServiceClient interface {
 	AttachVolume(context.Context, *connect.Request[atollv1.AttachVolumeRequest]) (*connect.Response[atollv1.AttachVolumeResponse], error)
 	// FenceVolume removes attachments. Their devices cannot read or write any more.
 	FenceVolume(context.Context, *connect.Request[atollv1.FenceVolumeRequest]) (*connect.Response[atollv1.FenceVolumeResponse], error)
+	// FreezeVolume asks the machines that use a medium to flush it and to pause their writes,
+	// for at most 30 s. It waits up to 20 s for the hosts of a volume's connected attachments,
+	// or for all that watch a file system; then it is UNAVAILABLE.
+	FreezeVolume(context.Context, *connect.Request[atollv1.FreezeVolumeRequest]) (*connect.Response[atollv1.FreezeVolumeResponse], error)
+	// ThawVolume ends a freeze.
+	ThawVolume(context.Context, *connect.Request[atollv1.ThawVolumeRequest]) (*connect.Response[atollv1.ThawVolumeResponse], error)
+	// WatchFreeze is called in a loop by a machine that can freeze a medium. It returns when
+	// the wanted freeze differs from the one that the caller has, or after 20 s.
+	WatchFreeze(context.Context, *connect.Request[atollv1.WatchFreezeRequest]) (*connect.Response[atollv1.WatchFreezeResponse], error)
 }
 
 // NewVolumeServiceClient constructs a client for the atoll.v1.VolumeService service. By default, it
@@ -1190,6 +1208,24 @@ func NewVolumeServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(volumeServiceMethods.ByName("FenceVolume")),
 			connect.WithClientOptions(opts...),
 		),
+		freezeVolume: connect.NewClient[atollv1.FreezeVolumeRequest, atollv1.FreezeVolumeResponse](
+			httpClient,
+			baseURL+VolumeServiceFreezeVolumeProcedure,
+			connect.WithSchema(volumeServiceMethods.ByName("FreezeVolume")),
+			connect.WithClientOptions(opts...),
+		),
+		thawVolume: connect.NewClient[atollv1.ThawVolumeRequest, atollv1.ThawVolumeResponse](
+			httpClient,
+			baseURL+VolumeServiceThawVolumeProcedure,
+			connect.WithSchema(volumeServiceMethods.ByName("ThawVolume")),
+			connect.WithClientOptions(opts...),
+		),
+		watchFreeze: connect.NewClient[atollv1.WatchFreezeRequest, atollv1.WatchFreezeResponse](
+			httpClient,
+			baseURL+VolumeServiceWatchFreezeProcedure,
+			connect.WithSchema(volumeServiceMethods.ByName("WatchFreeze")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -1207,6 +1243,9 @@ type volumeServiceClient struct {
 	moveVolume    *connect.Client[atollv1.MoveVolumeRequest, atollv1.Volume]
 	attachVolume  *connect.Client[atollv1.AttachVolumeRequest, atollv1.AttachVolumeResponse]
 	fenceVolume   *connect.Client[atollv1.FenceVolumeRequest, atollv1.FenceVolumeResponse]
+	freezeVolume  *connect.Client[atollv1.FreezeVolumeRequest, atollv1.FreezeVolumeResponse]
+	thawVolume    *connect.Client[atollv1.ThawVolumeRequest, atollv1.ThawVolumeResponse]
+	watchFreeze   *connect.Client[atollv1.WatchFreezeRequest, atollv1.WatchFreezeResponse]
 }
 
 // CreateVolume calls atoll.v1.VolumeService.CreateVolume.
@@ -1269,6 +1308,21 @@ func (c *volumeServiceClient) FenceVolume(ctx context.Context, req *connect.Requ
 	return c.fenceVolume.CallUnary(ctx, req)
 }
 
+// FreezeVolume calls atoll.v1.VolumeService.FreezeVolume.
+func (c *volumeServiceClient) FreezeVolume(ctx context.Context, req *connect.Request[atollv1.FreezeVolumeRequest]) (*connect.Response[atollv1.FreezeVolumeResponse], error) {
+	return c.freezeVolume.CallUnary(ctx, req)
+}
+
+// ThawVolume calls atoll.v1.VolumeService.ThawVolume.
+func (c *volumeServiceClient) ThawVolume(ctx context.Context, req *connect.Request[atollv1.ThawVolumeRequest]) (*connect.Response[atollv1.ThawVolumeResponse], error) {
+	return c.thawVolume.CallUnary(ctx, req)
+}
+
+// WatchFreeze calls atoll.v1.VolumeService.WatchFreeze.
+func (c *volumeServiceClient) WatchFreeze(ctx context.Context, req *connect.Request[atollv1.WatchFreezeRequest]) (*connect.Response[atollv1.WatchFreezeResponse], error) {
+	return c.watchFreeze.CallUnary(ctx, req)
+}
+
 // VolumeServiceHandler is an implementation of the atoll.v1.VolumeService service.
 type VolumeServiceHandler interface {
 	// CreateVolume creates a medium.
@@ -1301,6 +1355,15 @@ type VolumeServiceHandler interface {
 	AttachVolume(context.Context, *connect.Request[atollv1.AttachVolumeRequest]) (*connect.Response[atollv1.AttachVolumeResponse], error)
 	// FenceVolume removes attachments. Their devices cannot read or write any more.
 	FenceVolume(context.Context, *connect.Request[atollv1.FenceVolumeRequest]) (*connect.Response[atollv1.FenceVolumeResponse], error)
+	// FreezeVolume asks the machines that use a medium to flush it and to pause their writes,
+	// for at most 30 s. It waits up to 20 s for the hosts of a volume's connected attachments,
+	// or for all that watch a file system; then it is UNAVAILABLE.
+	FreezeVolume(context.Context, *connect.Request[atollv1.FreezeVolumeRequest]) (*connect.Response[atollv1.FreezeVolumeResponse], error)
+	// ThawVolume ends a freeze.
+	ThawVolume(context.Context, *connect.Request[atollv1.ThawVolumeRequest]) (*connect.Response[atollv1.ThawVolumeResponse], error)
+	// WatchFreeze is called in a loop by a machine that can freeze a medium. It returns when
+	// the wanted freeze differs from the one that the caller has, or after 20 s.
+	WatchFreeze(context.Context, *connect.Request[atollv1.WatchFreezeRequest]) (*connect.Response[atollv1.WatchFreezeResponse], error)
 }
 
 // NewVolumeServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -1382,6 +1445,24 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 		connect.WithSchema(volumeServiceMethods.ByName("FenceVolume")),
 		connect.WithHandlerOptions(opts...),
 	)
+	volumeServiceFreezeVolumeHandler := connect.NewUnaryHandler(
+		VolumeServiceFreezeVolumeProcedure,
+		svc.FreezeVolume,
+		connect.WithSchema(volumeServiceMethods.ByName("FreezeVolume")),
+		connect.WithHandlerOptions(opts...),
+	)
+	volumeServiceThawVolumeHandler := connect.NewUnaryHandler(
+		VolumeServiceThawVolumeProcedure,
+		svc.ThawVolume,
+		connect.WithSchema(volumeServiceMethods.ByName("ThawVolume")),
+		connect.WithHandlerOptions(opts...),
+	)
+	volumeServiceWatchFreezeHandler := connect.NewUnaryHandler(
+		VolumeServiceWatchFreezeProcedure,
+		svc.WatchFreeze,
+		connect.WithSchema(volumeServiceMethods.ByName("WatchFreeze")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/atoll.v1.VolumeService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case VolumeServiceCreateVolumeProcedure:
@@ -1408,6 +1489,12 @@ func NewVolumeServiceHandler(svc VolumeServiceHandler, opts ...connect.HandlerOp
 			volumeServiceAttachVolumeHandler.ServeHTTP(w, r)
 		case VolumeServiceFenceVolumeProcedure:
 			volumeServiceFenceVolumeHandler.ServeHTTP(w, r)
+		case VolumeServiceFreezeVolumeProcedure:
+			volumeServiceFreezeVolumeHandler.ServeHTTP(w, r)
+		case VolumeServiceThawVolumeProcedure:
+			volumeServiceThawVolumeHandler.ServeHTTP(w, r)
+		case VolumeServiceWatchFreezeProcedure:
+			volumeServiceWatchFreezeHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -1463,6 +1550,18 @@ func (UnimplementedVolumeServiceHandler) AttachVolume(context.Context, *connect.
 
 func (UnimplementedVolumeServiceHandler) FenceVolume(context.Context, *connect.Request[atollv1.FenceVolumeRequest]) (*connect.Response[atollv1.FenceVolumeResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.FenceVolume is not implemented"))
+}
+
+func (UnimplementedVolumeServiceHandler) FreezeVolume(context.Context, *connect.Request[atollv1.FreezeVolumeRequest]) (*connect.Response[atollv1.FreezeVolumeResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.FreezeVolume is not implemented"))
+}
+
+func (UnimplementedVolumeServiceHandler) ThawVolume(context.Context, *connect.Request[atollv1.ThawVolumeRequest]) (*connect.Response[atollv1.ThawVolumeResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.ThawVolume is not implemented"))
+}
+
+func (UnimplementedVolumeServiceHandler) WatchFreeze(context.Context, *connect.Request[atollv1.WatchFreezeRequest]) (*connect.Response[atollv1.WatchFreezeResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.VolumeService.WatchFreeze is not implemented"))
 }
 
 // VersionServiceClient is a client for the atoll.v1.VersionService service.

@@ -1,0 +1,18 @@
+package auth
+
+import (
+	"context"
+	"errors"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// Directory returns the directory to which a user is limited, or "" if there is none. A name
+// without a record has none.
+func (l *Service) Directory(ctx context.Context, user string) (string, error) {
+	u, err := l.cat.User(ctx, user)
+	if errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid) {
+		return "", nil
+	}
+	return u.Directory, err
+}

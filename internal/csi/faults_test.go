@@ -1,0 +1,121 @@
+package csi
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"path"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/atollstore/atoll/internal/files"
+)
+
+// cutter makes calls of which the driver dies after a number of changes, and repeats them.
+type cutter struct {
+	*fixture
+	changes int64
+	cut     bool // some call had that many
+}
+
+func cutAndRepeat[Q, R any](c *cutter, method func(context.Context, *Q, ...grpc.CallOption) (*R, error), request *Q) *R {
+	c.t.Helper()
+	var left atomic.Int64
+	left.Store(c.changes)
+	c.intercept.Store(new(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		name := path.Base(r.URL.Path)
+		reads := r.Method == http.MethodGet || strings.HasPrefix(name, "Get") || strings.HasPrefix(name, "List") || name == "FreezeVolume"
+		switch {
+		case left.Load() <= 0:
+		case reads || left.Add(-1) > 0:
+			next.ServeHTTP(w, r)
+			return
+		default: // the change is made, but the driver does not hear of it
+			next.ServeHTTP(httptest.NewRecorder(), r)
+		}
+		panic(http.ErrAbortHandler)
+	}))
+	_, err := method(c.ctx, request)
+	c.intercept.Store(nil)
+	if cut := left.Load() <= 0; cut != (err != nil) || cut && isFinal(err) {
+		c.t.Fatalf("%v with %d changes left: %v", request, left.Load(), err)
+	}
+	c.cut = c.cut || err != nil
+	return must(method(c.ctx, request))(c.t)
+}
+
+// Each call is cut short after its first change, its second and so on, and then repeated.
+func TestCallsSurviveBeingCutShort(t *testing.T) {
+	f := newFixture(t)
+	for c := (&cutter{fixture: f, cut: true}); c.cut && !t.Failed(); {
+		c.changes, c.cut = c.changes+1, false
+		create := func(r *spec.CreateVolumeRequest) string { return cutAndRepeat(c, f.CreateVolume, r).Volume.VolumeId }
+		id, shared := create(blockClaim("pvc", mib)), create(sharedClaim("shared", mib))
+		f.write(id, 0, 1, 1)
+		snapshot := cutAndRepeat(c, f.CreateSnapshot, &spec.CreateSnapshotRequest{Name: "single", SourceVolumeId: id}).Snapshot.SnapshotId
+		cutAndRepeat(c, f.CreateVolumeGroupSnapshot, &spec.CreateVolumeGroupSnapshotRequest{Name: "group", SourceVolumeIds: []string{id, shared}})
+		clone := create(from(id, with(blockClaim("clone", 2*mib), "redundancy=replicas=2", "iops=1000")))
+		equal(t, "quota", must(files.At(root.Do, f.user+"/shared").Quota(f.ctx, "", ""))(t).Bytes, mib)
+		cutAndRepeat(c, f.ControllerExpandVolume, &spec.ControllerExpandVolumeRequest{VolumeId: shared, CapacityRange: &spec.CapacityRange{RequiredBytes: 2 * mib}})
+		equal(t, "size", f.medium(shared).Properties[sizeProperty], fmt.Sprint(2*mib))
+		v := f.medium(clone)
+		equal(t, "clone", fmt.Sprint(v.SizeBytes/mib, v.Replicas, v.Limits.GetIops().GetRate(), len(v.Properties), f.firstByte(clone)), "2 2 1000 1 1")
+		equal(t, "versions", f.medium(id).GetVersions(), 2)
+
+		for _, volume := range []string{id, shared, clone} {
+			cutAndRepeat(c, f.DeleteVolume, &spec.DeleteVolumeRequest{VolumeId: volume})
+		}
+		equal(t, "name of the deleted volume", f.medium(id).Name, f.user+"/"+deletedPrefix+id)
+		cutAndRepeat(c, f.DeleteVolumeGroupSnapshot, &spec.DeleteVolumeGroupSnapshotRequest{GroupSnapshotId: "group"})
+		cutAndRepeat(c, f.DeleteSnapshot, &spec.DeleteSnapshotRequest{SnapshotId: snapshot})
+		f.checkEmpty()
+	}
+}
+
+// A call that the cluster does not answer makes others on its volume ABORTED, ends at its deadline, and frees the volume.
+func TestHungCallDoesNotBlockVolume(t *testing.T) {
+	f := newFixture(t)
+	id, other := f.create(blockClaim("pvc", mib)), f.create(blockClaim("other", mib))
+	hung := make(chan struct{})
+	arrived := sync.OnceFunc(func() { close(hung) })
+	hang := func(_ http.ResponseWriter, r *http.Request, _ http.Handler) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		arrived()
+		<-r.Context().Done()
+		panic(http.ErrAbortHandler)
+	}
+	f.intercept.Store(&hang)
+	request := &spec.DeleteVolumeRequest{VolumeId: id}
+	ctx, giveUp := context.WithCancel(f.ctx)
+	var first sync.WaitGroup
+	first.Go(func() { refused(f.DeleteVolume(ctx, request))(t, codes.Canceled, "") })
+	<-hung
+	f.intercept.Store(nil)
+	refused(f.DeleteVolume(f.ctx, request))(t, codes.Aborted, id)
+	f.delete(other)
+	giveUp()
+	first.Wait()
+	for began := time.Now(); ; { // until the driver has noticed
+		if _, err := f.DeleteVolume(f.ctx, request); status.Code(err) != codes.Aborted || time.Since(began) > patience {
+			f.check(err)
+			break
+		}
+	}
+	f.checkEmpty()
+
+	f.intercept.Store(&hang)
+	f.start(20 * time.Millisecond)
+	for range 2 {
+		refused(f.DeleteVolume(f.ctx, request))(t, codes.DeadlineExceeded, "")
+	}
+}
