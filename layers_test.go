@@ -96,6 +96,8 @@ var layers = map[string]int{
 
 	"internal/server": 14,
 
+	"internal/csi/node": 14,
+
 	"bench":        15,
 	"bench/files":  15,
 	"internal/cli": 15,

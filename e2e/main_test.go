@@ -30,6 +30,9 @@ func TestMain(m *testing.M) {
 		fmt.Println("the tests of the whole program are left out with -short")
 		return
 	}
+	if atollPath = os.Getenv(isolatedVariable); atollPath != "" {
+		os.Exit(m.Run())
+	}
 	os.Exit(runAll(m))
 }
 

@@ -102,6 +102,10 @@ func (v *Volume) refreshGateways(ctx context.Context) {
 		cancel()
 		if err == nil { // else the old list is the best there is
 			v.findGateways(ctx, described)
+		} else if v.o.Redial != nil {
+			if c, err := v.o.Redial(); err == nil {
+				v.api.Swap(c).Close()
+			}
 		}
 		select {
 		case <-time.After(refreshPause):
@@ -124,13 +128,13 @@ func (v *Volume) findGateways(ctx context.Context, described *atollv1.Volume) {
 			remote, pattern = append(remote, a), a
 		}
 	}
-	status, err := v.o.API.Cluster.GetStatus(ctx, connect.NewRequest(&atollv1.GetStatusRequest{}))
+	status, err := v.api.Load().Cluster.GetStatus(ctx, connect.NewRequest(&atollv1.GetStatusRequest{}))
 	complete := err == nil
 	if complete {
 		remote = append(remote, tcpGateways(status.Msg.Processes, pattern)...)
 	}
 	// A list of volumes is not forwarded, so it has the addresses of the server that answers.
-	listed, err := v.o.API.Volumes.ListVolumes(ctx, connect.NewRequest(&atollv1.ListVolumesRequest{Limit: 1}))
+	listed, err := v.api.Load().Volumes.ListVolumes(ctx, connect.NewRequest(&atollv1.ListVolumesRequest{Limit: 1}))
 	if complete = complete && err == nil; err == nil && len(listed.Msg.Volumes) > 0 {
 		own := parseURLs(listed.Msg.Volumes[0].Urls)
 		sockets = append(sockets, slices.DeleteFunc(own, func(a nbd.Address) bool { return a.Network != "unix" })...)

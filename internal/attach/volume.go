@@ -9,6 +9,7 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
@@ -33,6 +34,8 @@ const (
 type Options struct {
 	// API is used until Close.
 	API *api.Client
+	// Redial, if set, replaces API after a call has failed, which a new password or CA may cure.
+	Redial func() (*api.Client, error)
 	// Volume is what GetVolume answered, and Version the number of one of its versions, or 0.
 	Volume  *atollv1.Volume
 	Version uint64
@@ -51,6 +54,7 @@ type Options struct {
 type Volume struct {
 	*replay.Device
 	o        Options
+	api      atomic.Pointer[api.Client] // o.API or its replacement
 	gateways gateways
 	stop     context.CancelFunc
 	wg       sync.WaitGroup
@@ -69,6 +73,7 @@ func Open(ctx context.Context, o Options) (*Volume, error) {
 		return nil, err
 	}
 	v := &Volume{o: o, attachment: nbd.Attachment{Volume: id, ReadOnly: o.ReadOnly || o.Version != 0}}
+	v.api.Store(o.API)
 	rand.Read(v.attachment.ID[:])
 	v.gateways.stale = make(chan struct{}, 1)
 	v.findGateways(ctx, o.Volume)
@@ -115,7 +120,7 @@ func (v *Volume) record(ctx context.Context) error {
 	if v.attachment.ReadOnly {
 		return nil
 	}
-	_, err := v.o.API.Volumes.AttachVolume(ctx, connect.NewRequest(&atollv1.AttachVolumeRequest{
+	_, err := v.api.Load().Volumes.AttachVolume(ctx, connect.NewRequest(&atollv1.AttachVolumeRequest{
 		Name: v.o.Volume.Name, Id: v.attachment.ID.String(), Host: v.o.Host, Slot: v.o.Slot, Exclusive: v.o.Exclusive, Force: v.o.Force,
 	}))
 	if errors.Is(err, atoll.ErrUnsupported) {
@@ -126,7 +131,7 @@ func (v *Volume) record(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
 		defer cancel()
 		request := &atollv1.FenceVolumeRequest{Name: v.o.Volume.Name, Id: v.attachment.ID.String()}
-		_, _ = v.o.API.Volumes.FenceVolume(ctx, connect.NewRequest(request)) // else the next attach here replaces it
+		_, _ = v.api.Load().Volumes.FenceVolume(ctx, connect.NewRequest(request)) // else the next attach here replaces it
 	}
 	return err
 }
@@ -147,7 +152,7 @@ func (v *Volume) release() error {
 	if err == nil {
 		_ = c.Close() // a server of the first release has taken it for a client
 	}
-	_, err = v.o.API.Volumes.FenceVolume(ctx, connect.NewRequest(&atollv1.FenceVolumeRequest{Name: v.o.Volume.Name, Id: v.ID()}))
+	_, err = v.api.Load().Volumes.FenceVolume(ctx, connect.NewRequest(&atollv1.FenceVolumeRequest{Name: v.o.Volume.Name, Id: v.ID()}))
 	if err != nil {
 		return api.WithHint(fmt.Errorf("the device is gone, but volume %s still counts as attached: %w", v.o.Volume.Name, err),
 			fmt.Sprintf("attaching it here again clears that, and so does %q", "atoll volume fence "+v.o.Volume.Name))
@@ -214,7 +219,7 @@ func (v *Volume) connectTo(ctx context.Context, addr nbd.Address) (*nbd.Client, 
 	}
 	v.attachment.Generation++
 	c, err := nbd.Dial(ctx, addr.Beside(export).String(), nbd.DialOptions{
-		TLS: v.o.API.TLS(), Attachment: &v.attachment, GreetTimeout: greetTimeout, DialContext: dialAbortive,
+		TLS: v.api.Load().TLS(), Attachment: &v.attachment, GreetTimeout: greetTimeout, DialContext: dialAbortive,
 	})
 	if err != nil {
 		return nil, err
@@ -234,7 +239,7 @@ func (v *Volume) connectTo(ctx context.Context, addr nbd.Address) (*nbd.Client, 
 
 // describe asks the API for the volume.
 func (v *Volume) describe(ctx context.Context) (*atollv1.Volume, error) {
-	r, err := v.o.API.Volumes.GetVolume(ctx, connect.NewRequest(&atollv1.GetVolumeRequest{Name: v.o.Volume.Name}))
+	r, err := v.api.Load().Volumes.GetVolume(ctx, connect.NewRequest(&atollv1.GetVolumeRequest{Name: v.o.Volume.Name}))
 	if err != nil {
 		return nil, err
 	}

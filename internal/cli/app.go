@@ -15,7 +15,10 @@ import (
 )
 
 // App is one run of the command line. The native commands are its methods.
-type App struct{ client.App }
+type App struct {
+	client.App
+	nodeMount bool // see ServeNodeMount
+}
 
 // New returns the command tree with the native client commands. The caller adds those
 // that run a server, and the front ends for rbd and Curve.

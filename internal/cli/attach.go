@@ -67,6 +67,9 @@ type AttachOptions struct {
 
 	sectorBytes   int  // 0: by the volume's contents
 	replayJournal bool // of a read-only device's file system, in memory
+
+	host, slot string // in the volume's record, instead of this machine's
+	mediumID   string // that the volume must have, unless empty
 }
 
 // How a block device can be made.

@@ -133,13 +133,19 @@ func (a *App) openAttachment(ctx context.Context, c *api.Client, volume string, 
 	if err != nil {
 		return nil, a.DidYouMean(ctx, c, s.Name, err)
 	}
+	if o.mediumID != "" && r.Msg.Id != o.mediumID {
+		return nil, fmt.Errorf("volume %s was replaced by another of that name: %w", s.Name, atoll.ErrConflict)
+	}
 	host, err := os.Hostname()
 	if err != nil {
 		return nil, fmt.Errorf("find this machine's name: %w", err)
 	}
 	options := attach.Options{
 		API: c, Volume: r.Msg, ReadOnly: o.ReadOnly, Exclusive: o.Exclusive, Force: o.Force,
-		Host: host, Slot: attachSlot(), Timeout: o.IOTimeout, Log: a.helperLog(),
+		Host: cmp.Or(o.host, host), Slot: cmp.Or(o.slot, attachSlot()), Timeout: o.IOTimeout, Log: a.helperLog(),
+	}
+	if o.host != "" { // its credential is in regular files, which the plugin renews
+		options.Redial = a.Dial
 	}
 	if s.Version != "" && s.Version != versionCur {
 		list, err := (&Image{C: c, Name: s.Name}).List(ctx)

@@ -146,7 +146,7 @@ func (a *App) resumeMount(ctx context.Context, req *atollv1.MountRequest, paused
 		err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {
 			ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 			defer cancel()
-			conn, _, err := dialMount(ctx, c, req)
+			conn, _, err := a.dialMount(ctx, c, req)
 			if err == nil {
 				m, err = paused.Relay(conn, fuse.Options{Name: req.Name})
 			}
@@ -166,8 +166,12 @@ func (a *App) resumeMount(ctx context.Context, req *atollv1.MountRequest, paused
 
 // dialMount asks the server to serve a mount. That is one for all users of the machine if root
 // makes it with an administrator's credential; otherwise guest is the only user.
-func dialMount(ctx context.Context, c *api.Client, req *atollv1.MountRequest) (conn net.Conn, guest *fuse.Guest, err error) {
+func (a *App) dialMount(ctx context.Context, c *api.Client, req *atollv1.MountRequest) (conn net.Conn, guest *fuse.Guest, err error) {
 	address := files.Address(req.Name, req.Path)
+	if a.nodeMount {
+		conn, err = c.Switch(ctx, address, files.NodeMountProtocol)
+		return conn, nil, err
+	}
 	var denied error
 	if os.Getuid() == 0 {
 		if conn, denied = c.Switch(ctx, address, files.MountProtocol); !errors.Is(denied, atoll.ErrDenied) {
@@ -197,7 +201,7 @@ func (a *App) relay(ctx context.Context, req *atollv1.MountRequest, uncovered *f
 	err = a.Work(ctx, func(ctx context.Context, c *api.Client) error {
 		ctx, cancel := context.WithTimeout(ctx, a.Timeout)
 		defer cancel()
-		conn, guest, err := dialMount(ctx, c, req)
+		conn, guest, err := a.dialMount(ctx, c, req)
 		if err != nil {
 			return err
 		}

@@ -3,6 +3,7 @@ package cli
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -68,28 +69,32 @@ func (a *App) volumeHoldFrozen() *cobra.Command {
 		Short:  "Freeze file systems until standard input ends, for at most --timeout",
 		Hidden: true,
 		Args:   someArgs("a mount point"),
-		RunE: func(cmd *cobra.Command, dirs []string) (err error) {
-			signal.Ignore(syscall.SIGPIPE, syscall.SIGHUP)
-			for _, dir := range dirs {
-				thaw, failed := freeze(dir)
-				if failed != nil {
-					return failed
-				}
-				defer func() { err = errors.Join(err, thaw()) }()
-			}
-			fmt.Fprintln(a.Out, "frozen")
-			released := make(chan struct{})
-			go func() {
-				_, _ = io.Copy(io.Discard, a.In) // an error is its end too
-				close(released)
-			}()
-			select {
-			case <-released:
-				return nil
-			case <-time.After(a.Timeout):
-			case <-cmd.Context().Done():
-			}
-			return fmt.Errorf("the file systems were thawed early, so the version may not be consistent: %w", atoll.ErrTimeout)
-		},
+		RunE:   func(cmd *cobra.Command, dirs []string) error { return a.HoldFrozen(cmd.Context(), dirs) },
 	}
+}
+
+// HoldFrozen freezes file systems, prints a line, and thaws them when standard input ends or
+// after the timeout.
+func (a *App) HoldFrozen(ctx context.Context, dirs []string) (err error) {
+	signal.Ignore(syscall.SIGPIPE, syscall.SIGHUP)
+	for _, dir := range dirs {
+		thaw, failed := freeze(dir)
+		if failed != nil {
+			return failed
+		}
+		defer func() { err = errors.Join(err, thaw()) }()
+	}
+	fmt.Fprintln(a.Out, "frozen")
+	released := make(chan struct{})
+	go func() {
+		_, _ = io.Copy(io.Discard, a.In) // an error is its end too
+		close(released)
+	}()
+	select {
+	case <-released:
+		return nil
+	case <-time.After(a.Timeout):
+	case <-ctx.Done():
+	}
+	return fmt.Errorf("the file systems were thawed early, so the version may not be consistent: %w", atoll.ErrTimeout)
 }

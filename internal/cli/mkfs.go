@@ -1,19 +1,16 @@
 package cli
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os/exec"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/transfer"
 )
 
 // scanTimeout bounds the search for data in 2 GiB of a volume.
@@ -69,7 +66,6 @@ func probe(ctx context.Context, device string) (map[string]string, error) {
 }
 
 // firstData returns the offset of a volume's first byte that is not zero, -1 if it has none.
-// The volume's map includes what a clone inherited and what is not flushed yet.
 func (a *App) firstData(ctx context.Context, v *atollv1.Volume) (at int64, err error) {
 	c, err := a.Dial()
 	if err != nil {
@@ -81,41 +77,5 @@ func (a *App) firstData(ctx context.Context, v *atollv1.Volume) (at int64, err e
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
-	const step = 2 << 30 // bounds the list of extents
-	for off := int64(0); off < d.Size(); off += step {
-		if at, err := a.firstDataIn(ctx, d, off, min(step, d.Size()-off)); at >= 0 || err != nil {
-			return at, err
-		}
-	}
-	return -1, nil
-}
-
-// firstDataIn is firstData for a range. It reads only what is mapped, which may be zeros too.
-func (a *App) firstDataIn(ctx context.Context, d *transfer.NBD, off, n int64) (int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, max(a.Timeout, scanTimeout))
-	defer cancel()
-	var mapped [][2]int64
-	err := d.Holes(ctx, off, n, func(n int64, hole bool) bool {
-		if !hole {
-			mapped = append(mapped, [2]int64{off, off + n})
-		}
-		off += n
-		return true
-	})
-	if err != nil || len(mapped) == 0 {
-		return -1, err
-	}
-	buf, zeros := make([]byte, 1<<20), make([]byte, 1<<20)
-	for _, r := range mapped {
-		for at := r[0]; at < r[1]; at += int64(len(buf)) {
-			p := buf[:min(int64(len(buf)), r[1]-at)]
-			if err := d.ReadAt(ctx, p, at); err != nil {
-				return -1, err
-			}
-			if !bytes.Equal(p, zeros[:len(p)]) {
-				return at + int64(slices.IndexFunc(p, func(b byte) bool { return b != 0 })), nil
-			}
-		}
-	}
-	return -1, nil
+	return d.FirstData(ctx, max(a.Timeout, scanTimeout))
 }

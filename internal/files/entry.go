@@ -191,6 +191,10 @@ const MountProtocol = "atoll-mount"
 // administrator. The query has uid and gid, the Unix user who appears to own every file.
 const UserMountProtocol = MountProtocol + "-user"
 
+// NodeMountProtocol is UserMountProtocol for all Unix users of a machine, who keep their own files.
+// It is for administrators, and for users that are limited to a directory, such as the CSI driver.
+const NodeMountProtocol = MountProtocol + "-node"
+
 // Address returns the path of a server's address for a path in a file system, which is
 // named NAME or NAME@VERSION. It is escaped.
 func Address(name, p string) string {

@@ -199,7 +199,7 @@ func (d *fileDoor) mount(w http.ResponseWriter, r *http.Request) {
 	}
 	defer f.guests.Done()
 	if isUserMount(r) {
-		leave, err := f.admitUser(auth.Caller(r.Context()).Name)
+		leave, err := f.admitUser(r)
 		if err != nil {
 			d.web.Fail(w, r, err)
 			return

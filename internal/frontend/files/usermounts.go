@@ -15,21 +15,50 @@ import (
 	"github.com/atollstore/atoll/internal/route"
 )
 
-// maxUserMounts is how many mounts one user may have served by one server.
-const maxUserMounts = 16
+// maxUserMounts is how many mounts one user may have served by one server, and maxNodeMounts the
+// same for one who mounts for whole machines.
+const (
+	maxUserMounts = 16
+	maxNodeMounts = 1024
+)
 
-func isUserMount(r *http.Request) bool { return r.Header.Get("Upgrade") == files.UserMountProtocol }
+func isUserMount(r *http.Request) bool {
+	return r.Header.Get("Upgrade") == files.UserMountProtocol || isNodeMount(r)
+}
 
-// openForUser opens a file system for a mount with the rights of the caller.
-func (f *Mounts) openForUser(r *http.Request, name, path string) (*route.Local, fuse.Options, error) {
-	o := fuse.Options{Name: name, Log: f.log}
+func isNodeMount(r *http.Request) bool { return r.Header.Get("Upgrade") == files.NodeMountProtocol }
+
+// guestOf returns who a mount of a user is for, and the owner of its session.
+func (f *Mounts) guestOf(r *http.Request, name string) (guest *fuse.Guest, owner string, err error) {
+	caller := auth.Caller(r.Context())
+	if isNodeMount(r) {
+		if !caller.Admin {
+			directory, err := f.env.Auth.Directory(r.Context(), caller.Name)
+			if err != nil {
+				return nil, "", err
+			}
+			if directory == "" {
+				return nil, "", api.WithHint(fmt.Errorf("user %s may not mount %s for all users of a machine: %w", caller.Name, name, atoll.ErrDenied),
+					`use a credential from "atoll user add NAME --directory DIRECTORY"`)
+			}
+		}
+		return &fuse.Guest{KeepOwners: true}, "", nil // without an owner, as many can pause as of an administrator
+	}
 	uid, uerr := strconv.ParseUint(r.URL.Query().Get("uid"), 10, 32)
 	gid, gerr := strconv.ParseUint(r.URL.Query().Get("gid"), 10, 32)
 	if uerr != nil || gerr != nil {
-		return nil, o, fmt.Errorf("mount %s: want the numbers uid and gid in the query: %w", name, atoll.ErrInvalid)
+		return nil, "", fmt.Errorf("mount %s: want the numbers uid and gid in the query: %w", name, atoll.ErrInvalid)
 	}
-	o.Guest = &fuse.Guest{UID: uint32(uid), GID: uint32(gid)}
-	o.Owner = "user " + auth.Caller(r.Context()).Name
+	return &fuse.Guest{UID: uint32(uid), GID: uint32(gid)}, "user " + caller.Name, nil
+}
+
+// openForUser opens a file system for a mount with the rights of the caller.
+func (f *Mounts) openForUser(r *http.Request, name, path string) (*route.Local, fuse.Options, error) {
+	guest, owner, err := f.guestOf(r, name)
+	o := fuse.Options{Name: name, Guest: guest, Owner: owner, Log: f.log}
+	if err != nil {
+		return nil, o, err
+	}
 	act := route.ActionFor(name)
 	visit, _, err := f.env.Router.Open(r.Context(), request(r.Context(), name, act))
 	if err != nil {
@@ -53,11 +82,15 @@ func (f *Mounts) openForUser(r *http.Request, name, path string) (*route.Local, 
 }
 
 // admitUser counts a mount of a user until leave is called.
-func (f *Mounts) admitUser(user string) (leave func(), err error) {
+func (f *Mounts) admitUser(r *http.Request) (leave func(), err error) {
+	user, limit := auth.Caller(r.Context()).Name, maxUserMounts
+	if isNodeMount(r) {
+		limit = maxNodeMounts
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.users[user] >= maxUserMounts {
-		return nil, api.WithHint(fmt.Errorf("user %s has %d mounts at this server: %w", user, maxUserMounts, atoll.ErrBusy), "unmount one")
+	if f.users[user] >= limit {
+		return nil, api.WithHint(fmt.Errorf("user %s has %d mounts at this server: %w", user, f.users[user], atoll.ErrBusy), "unmount one")
 	}
 	f.users[user]++
 	return func() {

@@ -14,7 +14,12 @@ import (
 // owner. The requests are not believed to come from a kernel, so they get the rights that the
 // owner has over HTTP: everything in the file system, but nothing that grants privileges on
 // a machine where root has mounted it.
-type Guest struct{ UID, GID uint32 }
+type Guest struct {
+	UID, GID uint32
+	// KeepOwners is for a mount that all users of a machine share. Files show the owners that are
+	// stored, belong to who creates them, and can be given away. UID and GID are unused.
+	KeepOwners bool
+}
 
 // Limits of one guest's mount.
 const (
@@ -28,8 +33,16 @@ const (
 // the owner may do. A new file is stored with the owner of its directory.
 type guestFS struct {
 	*raw
-	owner   gofuse.Owner
-	waiters atomic.Int32
+	owner      gofuse.Owner
+	keepOwners bool
+	waiters    atomic.Int32
+}
+
+// show replaces a stored owner by the one that the guest sees.
+func (g *guestFS) show(owner *gofuse.Owner) {
+	if !g.keepOwners {
+		*owner = g.owner
+	}
 }
 
 // attr returns the attributes of a node as they are stored.
@@ -45,6 +58,9 @@ func (g *guestFS) attr(node uint64) (fs.Attr, gofuse.Status) {
 
 // adopt makes the owner of the directory the caller of a request that creates an inode there.
 func (g *guestFS) adopt(h *gofuse.InHeader) gofuse.Status {
+	if g.keepOwners {
+		return gofuse.OK
+	}
 	dir, st := g.attr(h.NodeId)
 	h.Uid, h.Gid = dir.UID, dir.GID
 	return st
@@ -59,7 +75,7 @@ func (g *guestFS) create(h *gofuse.InHeader, mode uint32, out *gofuse.EntryOut, 
 	if st.Ok() {
 		st = run()
 	}
-	out.Owner = g.owner
+	g.show(&out.Owner)
 	return st
 }
 
@@ -73,14 +89,14 @@ func (g *guestFS) dropPrivileges(node uint64) gofuse.Status {
 // Lookup answers LOOKUP.
 func (g *guestFS) Lookup(cancel <-chan struct{}, h *gofuse.InHeader, name string, out *gofuse.EntryOut) gofuse.Status {
 	st := g.raw.Lookup(cancel, h, name, out)
-	out.Owner = g.owner
+	g.show(&out.Owner)
 	return st
 }
 
 // GetAttr answers GETATTR.
 func (g *guestFS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.AttrOut) gofuse.Status {
 	st := g.raw.GetAttr(cancel, in, out)
-	out.Owner = g.owner
+	g.show(&out.Owner)
 	return st
 }
 
@@ -88,19 +104,23 @@ func (g *guestFS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gof
 func (g *guestFS) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status {
 	a, st := g.attr(in.NodeId)
 	has := func(bit uint32) bool { return in.Valid&bit != 0 }
+	chown := has(gofuse.FATTR_UID | gofuse.FATTR_GID)
+	toOther := has(gofuse.FATTR_UID) && in.Uid != g.owner.Uid || has(gofuse.FATTR_GID) && in.Gid != g.owner.Gid
 	switch {
 	case !st.Ok():
-	case has(gofuse.FATTR_UID) && in.Uid != g.owner.Uid, has(gofuse.FATTR_GID) && in.Gid != g.owner.Gid,
+	case !g.keepOwners && toOther, g.keepOwners && chown && a.IsDevice(),
 		has(gofuse.FATTR_MODE) && (a.IsDevice() || !a.IsDir() && in.Mode&fs.SetIDBits != 0):
 		st = gofuse.EPERM
-	case has(gofuse.FATTR_SIZE):
+	case has(gofuse.FATTR_SIZE), g.keepOwners && chown:
 		st = g.dropPrivileges(in.NodeId)
 	}
-	if st.Ok() {
+	if !g.keepOwners {
 		in.Valid &^= gofuse.FATTR_UID | gofuse.FATTR_GID
+	}
+	if st.Ok() {
 		st = g.raw.SetAttr(cancel, in, out)
 	}
-	out.Owner = g.owner
+	g.show(&out.Owner)
 	return st
 }
 
@@ -136,7 +156,7 @@ func (g *guestFS) Tmpfile(cancel <-chan struct{}, in *gofuse.CreateIn, out *gofu
 // Link answers LINK.
 func (g *guestFS) Link(cancel <-chan struct{}, in *gofuse.LinkIn, name string, out *gofuse.EntryOut) gofuse.Status {
 	st := g.raw.Link(cancel, in, name, out)
-	out.Owner = g.owner
+	g.show(&out.Owner)
 	return st
 }
 

@@ -22,6 +22,11 @@ import (
 // Serve did.
 func serveGuest(t *testing.T, f *fs.FS) (conn net.Conn, wait func() error) {
 	t.Helper()
+	return serveAs(t, f, &Guest{})
+}
+
+func serveAs(t *testing.T, f *fs.FS, guest *Guest) (conn net.Conn, wait func() error) {
+	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	no(t, err)
 	defer l.Close()
@@ -30,7 +35,7 @@ func serveGuest(t *testing.T, f *fs.FS) (conn net.Conn, wait func() error) {
 	server, err := l.Accept()
 	no(t, err)
 	done := make(chan error, 1)
-	go func() { done <- Serve(context.Background(), f, server, Options{Guest: &Guest{}}) }()
+	go func() { done <- Serve(context.Background(), f, server, Options{Guest: guest}) }()
 	return conn, func() error { return <-done }
 }
 
@@ -193,4 +198,29 @@ func FuzzScreen(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestGuestKeepsOwners(t *testing.T) {
+	f, near := mounted(t)
+	conn, wait := serveAs(t, f, &Guest{KeepOwners: true})
+	m, err := Relay(conn, t.TempDir(), Options{Name: "node"})
+	no(t, err)
+	defer func() { no(t, errors.Join(m.Abort(), wait())) }()
+	shell(t, near.Dir(), "mkdir d; chown 7:8 d; mknod dev c 1 3; echo 1 >setid; chmod 2644 setid")
+	const show = "echo $(stat -c %u:%g d d/mine d/given) $(stat -c %a setid)"
+	shell(t, m.Dir(), "touch d/mine d/given; chown 5:6 d/given setid")
+	for _, dir := range []string{m.Dir(), near.Dir()} {
+		if got := shell(t, dir, show); got != "7:8 0:0 5:6 644" {
+			t.Errorf("%s shows %s", dir, got)
+		}
+	}
+	for what, err := range map[string]error{
+		"chmod set-ID": unix.Chmod(m.Dir()+"/d/mine", 0o4755),
+		"mknod":        unix.Mknod(m.Dir()+"/new", unix.S_IFBLK|0o666, 0x801),
+		"chown device": unix.Chown(m.Dir()+"/dev", 5, -1),
+	} {
+		if !errors.Is(err, unix.EPERM) {
+			t.Errorf("%s: %v", what, err)
+		}
+	}
 }

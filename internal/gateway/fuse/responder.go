@@ -117,7 +117,7 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	}
 	var answers gofuse.RawFileSystem = fenced{r, o.fence}
 	if o.Guest != nil { // its relay has the fence
-		answers = &guestFS{raw: r, owner: gofuse.Owner{Uid: o.Guest.UID, Gid: o.Guest.GID}}
+		answers = &guestFS{raw: r, owner: gofuse.Owner{Uid: o.Guest.UID, Gid: o.Guest.GID}, keepOwners: o.Guest.KeepOwners}
 	}
 	s.raw, s.library = r, gofuse.NewProtocolServer(answers, mountOptions(o, r.asks))
 	s.wg.Go(func() { r.tend(o.Timeout) })

@@ -1,0 +1,385 @@
+package e2e_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/csi/driver"
+	"github.com/atollstore/atoll/internal/files"
+)
+
+// twoNodes are Kubernetes nodes that use one server, with a credential that is limited to a directory.
+type twoNodes struct {
+	server *server
+	a, b   *plugin
+}
+
+// The node service of the CSI driver, on real devices and mounts.
+func TestCSINode(t *testing.T) {
+	needRoot(t)
+	need(t, "mkfs.ext4", "mkfs.xfs", "e2fsck", "resize2fs")
+	if !isolated(t) {
+		return
+	}
+	s := startServer(t)
+	for _, args := range [][]string{{"kubernetes", "--directory", "kubernetes"}, {"alice"}} {
+		if r := command(t, s.env, "secret\n", atollPath, slices.Concat([]string{"user", "add", "--server", s.socket()}, args)...); r.code != 0 {
+			t.Fatal(r.err)
+		}
+	}
+	n := twoNodes{s, newPlugin(t, s, "a"), newPlugin(t, s, "b")}
+	t.Run("RestartsDisturbNoPod", n.restartsDisturbNoPod)
+	t.Run("DataIsNeverFormatted", n.dataIsNeverFormatted)
+	t.Run("PublishNeedsThisVolumeStaged", n.publishNeedsThisVolumeStaged)
+	t.Run("LostNodeIsFenced", n.lostNodeIsFenced)
+	t.Run("DeadMountsAreRemoved", n.deadMountsAreRemoved)
+	t.Run("StuckStageIsEnded", n.stuckStageIsEnded)
+	t.Run("StatisticsDoNotPileUp", n.statisticsDoNotPileUp)
+	t.Run("XFSCloneMountsBesideOrigin", n.xfsCloneMountsBesideOrigin)
+	t.Run("RestoreFillsLargerClaim", n.restoreFillsLargerClaim)
+	t.Run("SnapshotHasPageCache", n.snapshotHasPageCache)
+	t.Run("OwnersLast", n.ownersLast)
+	t.Run("ReadOnlyAndFlags", n.readOnlyAndFlags)
+	t.Run("PlainUserCannotMountForANode", n.plainUserCannotMountForANode)
+}
+
+// put writes at the start of a file or device, and syncs.
+func put(path, text string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(text)
+	return errors.Join(err, f.Sync(), f.Close())
+}
+
+// wantText checks the start of a file or device.
+func wantText(t *testing.T, path, want string) {
+	t.Helper()
+	f, err := os.Open(path)
+	must(t, err)
+	defer f.Close()
+	got := make([]byte, len(want))
+	if _, err := io.ReadFull(f, got); err != nil || string(got) != want {
+		t.Fatalf("%s holds %q (%v), want %q", path, got, err, want)
+	}
+}
+
+func (n twoNodes) restartsDisturbNoPod(t *testing.T) {
+	claims := []*claim{n.a.claim(t, "kept-ext4", "ext4", 16, ""), n.a.claim(t, "kept-block", "block", 16, ""), n.a.claim(t, "kept-fs", "shared", 16, "")}
+	var open []*os.File
+	for _, path := range []string{claims[0].use() + "/f", claims[1].use(), claims[2].use() + "/f"} {
+		f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o644)
+		must(t, err)
+		defer f.Close()
+		open = append(open, f)
+	}
+	var all string
+	write := func(text string) {
+		all += text
+		for _, f := range open {
+			_, err := f.WriteString(text)
+			must(t, errors.Join(err, f.Sync()))
+		}
+	}
+	n.a.kill(t)
+	write("without a plugin, ")
+
+	n.a.program = n.a.dir + "/upgraded" // another file with other contents
+	run(t, "sh", "-ec", `cp "$0" "$1"; echo >>"$1"`, atollPath, n.a.program)
+	n.a.start(t)
+	run(t, "cmp", n.a.program, n.a.dir+"/state/atoll")
+	for _, c := range claims {
+		helper := running(c.state())
+		if c.use(); !slices.Equal(running(c.state()), helper) {
+			t.Errorf("the new plugin has replaced the helper of %s", c.name)
+		}
+	}
+	write("after an upgrade, ")
+
+	n.server.stop()
+	var writer sync.WaitGroup
+	writer.Go(func() { write("during a server's restart") })
+	n.server.start()
+	writer.Wait()
+	claims[0].snapshot("after-upgrade") // the new plugin freezes what the old one staged
+	for i, c := range claims {
+		must(t, open[i].Close())
+		c.remove()
+		c.use()
+		wantText(t, open[i].Name(), all)
+	}
+}
+
+func (n twoNodes) dataIsNeverFormatted(t *testing.T) {
+	raw := n.a.claim(t, "raw", "block", 16, "")
+	far := strings.Repeat("\x00", 1<<20) + "data" // beyond where signatures are
+	must(t, put(raw.use(), far))
+	raw.remove()
+	wantCode(t, raw.on(n.a, "ext4").stage(t.Context()), codes.FailedPrecondition, "has data at byte 1048576")
+	wantText(t, raw.use(), far)
+
+	// A file system whose superblock is lost, with a fenced node's late request to note a format.
+	damaged := n.a.claim(t, "damaged", "ext4", 16, "")
+	damaged.use()
+	damaged.remove()
+	wantCode(t, damaged.on(n.a, "xfs").stage(t.Context()), codes.FailedPrecondition, "holds ext4, not xfs")
+	device := damaged.on(n.a, "block")
+	must(t, put(device.use(), strings.Repeat("\x00", 4096)))
+	device.remove()
+	late := &atollv1.SetPropertiesRequest{Path: damaged.name, Properties: map[string]string{"csi.formatting": "again"}}
+	_, err := driver.Call(t.Context(), n.client(t, "kubernetes").Names.SetProperties, late)
+	must(t, err)
+	wantCode(t, damaged.stage(t.Context()), codes.FailedPrecondition, "has data at byte")
+}
+
+func (n twoNodes) client(t *testing.T, user string) *api.Client {
+	c, err := api.NewClient(n.server.api(), api.Credential{User: user, Password: "secret"}, nil)
+	must(t, err)
+	t.Cleanup(c.Close)
+	return c
+}
+
+func (n twoNodes) publishNeedsThisVolumeStaged(t *testing.T) {
+	c := n.a.claim(t, "rebooted", "ext4", 16, "")
+	must(t, os.Mkdir(c.staging(), 0o755))
+	wantCode(t, c.publish("a", false), codes.FailedPrecondition, "is not staged")
+	must(t, put(c.use()+"/f", "before"))
+
+	must(t, unix.Unmount(c.staging(), 0))
+	wantCode(t, c.publish("b", false), codes.FailedPrecondition, "is in use at")
+
+	// A reboot leaves neither mounts nor helpers.
+	must(t, unix.Unmount(c.target("a"), 0))
+	c.signalHelper(syscall.SIGKILL)
+	must(t, unix.Mount("other", c.staging(), "tmpfs", 0, ""))
+	wantCode(t, c.publish("a", false), codes.AlreadyExists, "other is mounted at the staging path")
+	must(t, unix.Unmount(c.staging(), 0))
+	must(t, c.publish("a", false))
+	wantText(t, c.target("a")+"/f", "before")
+}
+
+func (n twoNodes) lostNodeIsFenced(t *testing.T) {
+	first := n.a.claim(t, "moved", "block", 16, "")
+	second := first.on(n.b, "block")
+	must(t, put(first.use(), "from a"))
+	wantCode(t, second.stage(t.Context()), codes.FailedPrecondition, "in use on node a")
+	must(t, put(first.target("a"), "still a"))
+
+	first.signalHelper(syscall.SIGSTOP) // so that it does not reconnect
+	n.server.stop()
+	n.server.start()
+	wantText(t, second.use(), "still a")
+	must(t, put(second.target("a"), "from b now"))
+	first.signalHelper(syscall.SIGCONT)
+	if put(first.target("a"), "a is back!") == nil {
+		t.Error("the lost node can write")
+	}
+	if a, b := first.health("a"), second.health("a"); a != "Fenced" || b != "" {
+		t.Errorf("the health is %q on a and %q on b", a, b)
+	}
+	wantCode(t, first.publish("b", false), codes.FailedPrecondition, "in use on node b")
+	first.remove()
+	second.remove()
+	wantText(t, first.use(), "from b now")
+}
+
+func (n twoNodes) deadMountsAreRemoved(t *testing.T) {
+	for _, kind := range []string{"shared", "ext4"} {
+		c := n.a.claim(t, "dead-"+kind, kind, 16, "")
+		must(t, put(c.use()+"/f", "synced"))
+		held, err := unix.Open(c.target("a"), unix.O_PATH|unix.O_CLOEXEC, 0)
+		must(t, err)
+		defer unix.Close(held)
+		c.signalHelper(syscall.SIGKILL)
+		if put(c.target("a")+"/f", "lost") == nil || c.health("a") != "HelperDied" {
+			t.Errorf("%s works without its helper, or is reported as %q", kind, c.health("a"))
+		}
+		must(t, c.publish("b", false))
+		wantText(t, c.target("b")+"/f", "synced")
+		if a, b := c.health("a"), c.health("b"); a != "StaleMount" || b != "" {
+			t.Errorf("the health of %s is %q in the old pod and %q in the new one", kind, a, b)
+		}
+		c.signalHelper(syscall.SIGKILL)
+		c.remove()
+		must(t, errors.Join(c.unpublish(c.target("a")), c.unstage()))
+	}
+}
+
+// A stage hangs in the kernel, in the middle of the first format.
+func (n twoNodes) stuckStageIsEnded(t *testing.T) {
+	c, mkfs := n.a.claim(t, "stuck", "ext4", 16, ""), n.a.dir+"/bin/mkfs.ext4"
+	script := `#!/bin/sh
+for device; do :; done
+echo half | dd of=$device conv=fsync
+touch $0.started
+until [ -e $0.go ]; do sleep 0.05; done
+exec dd if=$0 of=$device conv=fsync`
+	run(t, "sh", "-ec", `echo "$1" >"$0"; chmod +x "$0"`, mkfs, script)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	stuck := make(chan error, 1)
+	go func() { stuck <- c.stage(ctx) }()
+	eventually(t, "mkfs has begun", func() bool { _, err := os.Stat(mkfs + ".started"); return err == nil })
+	c.signalHelper(syscall.SIGSTOP)
+	must(t, os.WriteFile(mkfs+".go", nil, 0o600))
+	eventually(t, "mkfs writes", func() bool { return len(running("if="+mkfs)) > 0 })
+	wantCode(t, c.stage(t.Context()), codes.Aborted, "another call")
+	wantCode(t, c.unstage(), codes.Aborted, "another call")
+
+	must(t, os.Remove(mkfs))
+	cancel()
+	wantCode(t, <-stuck, codes.Canceled, "")
+	eventually(t, "the volume is free", func() bool { return status.Code(c.stage(t.Context())) != codes.Aborted })
+	if left := running(mkfs); len(left) > 0 {
+		t.Errorf("mkfs still runs as %v", left)
+	}
+	must(t, put(c.use()+"/f", "formatted"))
+}
+
+func (n twoNodes) statisticsDoNotPileUp(t *testing.T) {
+	c := n.a.claim(t, "hung", "shared", 16, "")
+	c.use()
+	must(t, c.publish("b", false))
+	c.wantMebibytes(16, 16)
+	c.signalHelper(syscall.SIGSTOP)
+	defer c.signalHelper(syscall.SIGCONT)
+	probes := func() (count int) {
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/syscall", n.a.cmd.Process.Pid))
+		for _, thread := range threads {
+			if call, _ := os.ReadFile(thread); strings.HasPrefix(string(call), fmt.Sprint(unix.SYS_STATFS, " ")) {
+				count++
+			}
+		}
+		return count
+	}
+	eventually(t, "a probe hangs", func() bool {
+		for range 5 {
+			_, err := c.size(20 * time.Millisecond)
+			wantCode(t, err, codes.DeadlineExceeded, "")
+		}
+		return probes() > 0
+	})
+	if count := probes(); count > 1 {
+		t.Errorf("%d probes hang", count)
+	}
+	must(t, c.unpublish(c.target("b")))
+}
+
+func (n twoNodes) xfsCloneMountsBesideOrigin(t *testing.T) {
+	origin := n.a.claim(t, "xfs", "xfs", 320, "")
+	must(t, put(origin.use()+"/f", "origin"))
+	clone := n.a.claim(t, "xfs-clone", "xfs", 400, origin.snapshot("xfs-snapshot"))
+	wantText(t, clone.use()+"/f", "origin")
+	clone.wantMebibytes(321, 400)
+	must(t, clone.expand(640))
+	clone.wantMebibytes(500, 640)
+}
+
+func (n twoNodes) restoreFillsLargerClaim(t *testing.T) {
+	small := n.a.claim(t, "small", "ext4", 16, "")
+	must(t, put(small.use()+"/f", "small"))
+	large := n.a.claim(t, "large", "ext4", 64, small.snapshot("small-snapshot"))
+	wantText(t, large.use()+"/f", "small")
+	large.wantMebibytes(48, 64)
+	if err := large.expand(128); err != nil {
+		wantCode(t, err, codes.FailedPrecondition, "without CAP_SYS_RESOURCE")
+		large.remove()
+		large.use()
+	}
+	large.wantMebibytes(100, 128)
+}
+
+func (n twoNodes) snapshotHasPageCache(t *testing.T) {
+	c := n.a.claim(t, "cached", "ext4", 16, "")
+	must(t, os.WriteFile(c.use()+"/f", []byte("not synced"), 0o644))
+	restored := n.b.claim(t, "cached-restored", "ext4", 16, c.on(n.b, "ext4").snapshot("cached-snapshot"))
+	wantText(t, restored.use()+"/f", "not synced")
+
+	// The controller asks for a freeze, and both it and the plugin die.
+	_, err := driver.Call(t.Context(), n.client(t, "kubernetes").Volumes.FreezeVolume, &atollv1.FreezeVolumeRequest{Name: c.name, Id: "abandoned"})
+	must(t, err)
+	n.a.kill(t)
+	defer n.a.start(t)
+	run(t, "timeout", "120", "touch", c.target("a")+"/thawed")
+}
+
+// kubelet applies an fsGroup to every file unless the root has it already, so the root must keep it.
+func (n twoNodes) ownersLast(t *testing.T) {
+	asUser := func(script string) error {
+		cmd := exec.Command("sh", "-ec", script)
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 1000, Gid: 1000, Groups: []uint32{2000}}}
+		return cmd.Run()
+	}
+	for _, kind := range []string{"ext4", "shared"} {
+		c := n.a.claim(t, "group-"+kind, kind, 16, "")
+		root := c.use()
+		if err := asUser("touch " + root + "/f; rm " + root + "/f"); (err == nil) != (kind == "shared") {
+			t.Errorf("a user writes to a new %s: %v", kind, err)
+		}
+		must(t, errors.Join(os.Chown(root, -1, 2000), unix.Chmod(root, 0o2770), asUser("umask 22; touch "+root+"/f")))
+		if kind != "shared" {
+			c.remove()
+		}
+		root = c.on(n.b, kind).use()
+		if got := run(t, "stat", "--printf", "%u:%g %a;", root, root+"/f"); got != "0:2000 2770;1000:2000 644;" {
+			t.Errorf("on the other node, %s has %s", kind, got)
+		}
+	}
+}
+
+func (n twoNodes) readOnlyAndFlags(t *testing.T) {
+	for kind, file := range map[string]string{"ext4": "/f", "shared": "/f", "block": ""} {
+		created := n.a.claim(t, "flags-"+kind, kind, 16, "")
+		if kind != "block" {
+			wantCode(t, created.on(n.a, kind, "nonsense").stage(t.Context()), codes.InvalidArgument, "nonsense")
+		}
+		c := created.on(n.a, kind, "noexec,noatime")
+		must(t, put(c.use()+file, "written"))
+		must(t, errors.Join(c.publish("reader", true), c.publish("reader", true)))
+		wantCode(t, c.publish("reader", false), codes.AlreadyExists, "in another way")
+		wantCode(t, c.unstage(), codes.FailedPrecondition, "still published")
+		wantText(t, c.target("reader")+file, "written")
+		if put(c.target("reader")+file, "changed") == nil {
+			t.Errorf("a reader can write to %s", kind)
+		}
+		if kind == "block" {
+			must(t, c.expand(32))
+			c.wantMebibytes(32, 32)
+			continue
+		}
+		wantCode(t, created.stage(t.Context()), codes.AlreadyExists, "another capability")
+		mounts := mountsHere(t)
+		m := mounts[slices.IndexFunc(mounts, func(m mountLine) bool { return m.dir == c.target("reader") })]
+		if !strings.HasPrefix(m.options, "ro,nosuid,nodev,noexec,noatime") {
+			t.Errorf("%s is mounted with %s", kind, m.options)
+		}
+	}
+}
+
+func (n twoNodes) plainUserCannotMountForANode(t *testing.T) {
+	n.server.atoll("fs", "create", "photos", "--owner", "alice")
+	for _, user := range []string{"alice", "kubernetes"} {
+		if _, err := n.client(t, user).Switch(t.Context(), files.Address("photos", ""), files.NodeMountProtocol); !errors.Is(err, atoll.ErrDenied) {
+			t.Errorf("%s mounts alice's file system for a node: %v", user, err)
+		}
+	}
+}

@@ -1,0 +1,114 @@
+//go:build linux
+
+package node
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/csi/driver"
+)
+
+// The files in a staged volume's directory. A plugin reads those of earlier releases' helpers.
+const (
+	recordFile = "stage.json"
+	lockFile   = "helper.lock" // the helper has a POSIX lock on it while it lives
+	outputFile = "helper.out"  // one line of JSON, once it serves
+	logFile    = "helper.log"
+	runtimeDir = "run" // its ATOLL_RUNTIME_DIR
+)
+
+// recordFormat is raised when an earlier release would misread a record.
+const recordFormat = 1
+
+// volume is the record of a volume or file system that is staged on this node.
+type volume struct {
+	dir string
+
+	Format  int    `json:"format"`
+	ID      string `json:"id"`
+	Name    string `json:"name"`
+	Kind    string `json:"kind"`
+	Staging string `json:"staging"`
+	Access  access `json:"access"`
+
+	// Ready says that staging has finished, so pods may use the volume.
+	Ready      bool   `json:"ready,omitempty"`
+	Device     string `json:"device,omitempty"`
+	DeviceID   uint64 `json:"deviceID,omitempty"` // its major and minor number
+	Attachment string `json:"attachment,omitempty"`
+	// Targets are the paths at which it may be published. They are recorded before they are mounted.
+	Targets map[string]access `json:"targets,omitempty"`
+}
+
+// access is how a volume is staged or published.
+type access struct {
+	Block    bool     `json:"block,omitempty"`
+	FSType   string   `json:"fsType,omitempty"` // as requested
+	Flags    []string `json:"flags,omitempty"`
+	ReadOnly bool     `json:"readOnly,omitempty"`
+}
+
+func (a access) equal(b access) bool {
+	return a.Block == b.Block && a.FSType == b.FSType && a.ReadOnly == b.ReadOnly && slices.Equal(a.Flags, b.Flags)
+}
+
+func (v *volume) shared() bool { return v.Kind == driver.KindFileSystem }
+
+func (v *volume) file(name string) string { return filepath.Join(v.dir, name) }
+
+func (s *Service) volumeDir(id string) string { return filepath.Join(s.o.StateDir, "volumes", id) }
+
+// load returns a volume's record, nil if it has none.
+func (s *Service) load(id string) (*volume, error) {
+	if parsed, err := atoll.ParseMediumID(id); err != nil || parsed.String() != id {
+		return nil, nil
+	}
+	v := &volume{dir: s.volumeDir(id)}
+	text, err := os.ReadFile(v.file(recordFile))
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	switch err := json.Unmarshal(text, v); {
+	case err == nil && v.Format == recordFormat:
+		return v, nil
+	case !v.helperAlive(): // nothing is left that it could describe
+		return nil, nil
+	}
+	return nil, fmt.Errorf("%s is damaged, or of a later release: %w", v.file(recordFile), atoll.ErrVersion)
+}
+
+// save replaces the record. It is not made durable, since no mount outlasts a power cut either.
+func (v *volume) save() error {
+	v.Format = recordFormat
+	text, err := json.Marshal(v)
+	if err == nil {
+		err = replaceFile(v.file(recordFile), bytes.NewReader(text), 0o600)
+	}
+	if err != nil {
+		return fmt.Errorf("record volume %s: %w", v.ID, err)
+	}
+	return nil
+}
+
+// replaceFile writes a file so that others see either the old one or all of the new one.
+func replaceFile(path string, content io.Reader, mode os.FileMode) error {
+	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(f, content)
+	if err = errors.Join(err, f.Close()); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return os.Rename(f.Name(), path)
+}
