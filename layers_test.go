@@ -97,9 +97,14 @@ var layers = map[string]int{
 
 	"internal/server": 14,
 
+	"internal/csi/node": 14,
+
 	"bench":        15,
 	"bench/files":  15,
 	"internal/cli": 15,
+
+	"internal/csi/driver": 9,
+	"internal/csi":        16,
 
 	"internal/demo":      16,
 	"internal/cli/rbd":   16,
