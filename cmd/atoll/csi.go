@@ -58,6 +58,7 @@ driver's directory: "atoll user add kubernetes --directory kubernetes".`,
 	flags.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
 	flags.StringVar(&f.logFormat, "log-format", "text", "text or json")
 	f.node.add(app, cmd)
+	cmd.AddCommand(csiCredentialCommand(app))
 	cmd.AddCommand(&cobra.Command{
 		Use:   "probe",
 		Short: "Check that the driver answers on its socket",
