@@ -30,6 +30,7 @@ var layers = map[string]int{
 	"internal/qos":    2,
 	"internal/value":  2,
 
+	"internal/discovery": 2,
 	"internal/diskimage": 2,
 	"internal/rbdstream": 2,
 	"internal/rdb":       2,
@@ -97,9 +98,14 @@ var layers = map[string]int{
 
 	"internal/server": 14,
 
+	"internal/csi/node": 14,
+
 	"bench":        15,
 	"bench/files":  15,
 	"internal/cli": 15,
+
+	"internal/csi/driver": 9,
+	"internal/csi":        16,
 
 	"internal/demo":      16,
 	"internal/cli/rbd":   16,
@@ -114,6 +120,10 @@ var layers = map[string]int{
 	"e2e/gateways": 18,
 	"e2e/guest":    18,
 	"e2e/rbd":      18,
+
+	"internal/csi/credential": 8,
+
+	"e2e/kubernetes": 18,
 }
 
 // foreign says which package may import a large dependency: each foreign thing

@@ -32,7 +32,7 @@ func serverCommands(app *cli.App) []*cobra.Command {
 		return "", atoll.RequireLinux("restoring a cluster")
 	}
 	return []*cobra.Command{
-		linuxOnly("server", "Run a server"), linuxOnly("demo", "Run a disposable cluster"), linuxOnly("setup", "Configure and start this machine's server"),
+		linuxOnly("server", "Run a server"), linuxOnly("demo", "Run a disposable cluster"), linuxOnly("setup", "Configure and start this machine's server"), linuxOnly("csi", "Run the CSI driver for Kubernetes"),
 		app.CheckCommand(checkOffline), app.ClusterCommand(restoreCluster),
 	}
 }

@@ -17,7 +17,8 @@ import (
 // App is one run of the command line. The native commands are its methods.
 type App struct {
 	client.App
-	Build Build
+	Build     Build
+	nodeMount bool // see ServeNodeMount
 }
 
 // New returns the command tree with the native client commands. The caller adds those
