@@ -26,6 +26,10 @@ import (
 //	/atoll/1/state/copies/<n>           null: some medium wants n copies
 //	/atoll/1/state/codes/<k>+<m>        null: some medium wants shards of this code
 //	/atoll/1/state/defect/<16>/<code>   Defect of a medium
+//	/atoll/1/state/remote/name/<name>   Remote
+//	/atoll/1/state/remote/copy/<16>/<name>
+//	                                    RemoteCopy: a medium's last good copy there
+//	/atoll/1/state/remote/job/<id>      RemoteJob
 //	/atoll/1/state/restored             Restored: not compared with the nodes yet
 //	/atoll/1/state/full               * Fullness: who may add nothing to the catalog
 //	/atoll/1/defragment               * null: an etcd member is being defragmented

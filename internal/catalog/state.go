@@ -28,6 +28,10 @@ type State struct {
 	Restored     *Restored            // the metadata come from a backup; nil once they were compared with the nodes
 	Fullness     Fullness             // who may add nothing to the catalog
 	Rev          int64                // of the last change seen
+
+	Remotes      map[string]Remote            // by name
+	RemoteCopies map[RemoteCopyKey]RemoteCopy // how current each medium's copies are
+	RemoteJobs   map[string]RemoteJob         // by ID
 }
 
 // view is a State together with the channel that closes when it is replaced.
@@ -200,6 +204,7 @@ func (v *view) clone(events []KeyEvent) *view {
 			certs = true
 		case strings.HasPrefix(ev.Key, defectPrefix):
 			defects = true
+		case strings.HasPrefix(ev.Key, remotesPrefix):
 		default:
 			nodes = true
 		}
@@ -217,6 +222,7 @@ func (v *view) clone(events []KeyEvent) *view {
 	if certs {
 		n.Certificates = maps.Clone(v.Certificates)
 	}
+	n.cloneRemotes(events)
 	return n
 }
 
@@ -287,6 +293,8 @@ func (v *view) set(r *raw, kv KeyValue) error {
 		}
 		v.Defects[k] = d
 		return err
+	case strings.HasPrefix(key, remotesPrefix):
+		return v.setRemote(kv)
 	case strings.HasPrefix(key, electPrefix):
 		var s served
 		err := decode(kv, &s)
@@ -334,6 +342,8 @@ func (v *view) unset(r *raw, key string) {
 		if k, err := parseDefectKey(key); err == nil {
 			delete(v.Defects, k)
 		}
+	case strings.HasPrefix(key, remotesPrefix):
+		v.unsetRemote(key)
 	case strings.HasPrefix(key, electPrefix):
 		delete(v.Leaders, strings.TrimPrefix(key, electPrefix))
 	case strings.HasPrefix(key, copiesPrefix):

@@ -1,0 +1,119 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// MaxRemoteJobs bounds the jobs, ended ones included: every server keeps all in memory.
+const MaxRemoteJobs = 2 * MaxRemoteCopies
+
+// RemoteJobKind says what a job does.
+type RemoteJobKind string
+
+// Kinds of jobs.
+const (
+	JobCopy    RemoteJobKind = "copy"
+	JobRestore RemoteJobKind = "restore"
+	JobVerify  RemoteJobKind = "verify"
+	JobPrune   RemoteJobKind = "prune"
+)
+
+// RemoteJob is long work with a store. It outlives the server that runs it: another one takes it
+// over and continues.
+type RemoteJob struct {
+	ID      string        `json:"id"`
+	Kind    RemoteJobKind `json:"kind"`
+	Remote  string        `json:"remote"`
+	Created time.Time     `json:"created"`
+
+	// Medium is the source of a copy, or the target of a restore once that exists.
+	Medium    atoll.MediumID `json:"medium,omitempty"`
+	Name      string         `json:"name,omitempty"`      // of that medium
+	Version   uint64         `json:"version,omitempty"`   // to copy
+	Scheduled bool           `json:"scheduled,omitempty"` // the copy is subject to retention
+	// Copies are the IDs in the store to restore, verify or remove. Verify takes none for all.
+	Copies     []string `json:"copies,omitempty"`
+	Redundancy string   `json:"redundancy,omitempty"` // of the restored medium; empty for the original's
+	ReadData   bool     `json:"readData,omitempty"`   // verify reads every object
+	Rate       int64    `json:"rate,omitempty"`       // bytes a second; 0 for the remote's limit only
+
+	// Process runs it; zero while it waits.
+	Process atoll.UUID `json:"process,omitzero"`
+	// Failures counts the attempts that failed in a row; NotBefore is when the next may start.
+	Failures  int       `json:"failures,omitempty"`
+	NotBefore time.Time `json:"notBefore,omitzero"`
+	Cancel    bool      `json:"cancel,omitempty"` // somebody has asked it to stop
+
+	Done  int64 `json:"done,omitempty"` // bytes
+	Total int64 `json:"total,omitempty"`
+
+	Ended time.Time `json:"ended,omitzero"`
+	// Bytes is what it has sent, read or freed, and Notes what else there is to report.
+	Bytes int64    `json:"bytes,omitempty"`
+	Notes []string `json:"notes,omitempty"`
+	// Error is that of the last attempt, ErrorKind the text of its kind, and Hint what to do.
+	Error     string `json:"error,omitempty"`
+	ErrorKind string `json:"errorKind,omitempty"`
+	Hint      string `json:"hint,omitempty"`
+}
+
+// Active reports whether the job waits or runs.
+func (j RemoteJob) Active() bool { return j.Ended.IsZero() }
+
+// AddRemoteJob records a job, under a new ID if it has none. ErrExist if the ID is taken,
+// ErrNotExist if the remote is gone, ErrTooLarge beyond MaxRemoteJobs.
+func (c *Catalog) AddRemoteJob(ctx context.Context, j RemoteJob) (RemoteJob, error) {
+	if len(c.State().RemoteJobs) >= MaxRemoteJobs {
+		return RemoteJob{}, fmt.Errorf("start a %s job: a cluster can have %d: %w", j.Kind, MaxRemoteJobs, atoll.ErrTooLarge)
+	}
+	if j.Created = now(); j.ID == "" {
+		j.ID = string(j.Kind) + "-" + c.mark()[:10]
+	}
+	_, err := changeRecord(ctx, c, remoteJobPrefix+j.ID, []string{remotePrefix + j.Remote}, func(old *RemoteJob, found bool) (bool, error) {
+		if found {
+			return false, atoll.ErrExist
+		}
+		*old = j
+		return true, nil
+	})
+	if err != nil {
+		return RemoteJob{}, fmt.Errorf("start a %s job for remote %q: %w", j.Kind, j.Remote, err)
+	}
+	return j, nil
+}
+
+// RemoteJob reads a job's record, which State may not show yet. ErrNotExist.
+func (c *Catalog) RemoteJob(ctx context.Context, id string) (j RemoteJob, err error) {
+	if err := c.readRecord(ctx, remoteJobPrefix+id, &j); err != nil {
+		return j, fmt.Errorf("task %q: %w", id, err)
+	}
+	return j, nil
+}
+
+// UpdateRemoteJob changes a job, unless change fails. change may run more than once. ErrNotExist.
+func (c *Catalog) UpdateRemoteJob(ctx context.Context, id string, change func(*RemoteJob) error) (RemoteJob, error) {
+	out, err := changeRecord(ctx, c, remoteJobPrefix+id, nil, func(j *RemoteJob, found bool) (bool, error) {
+		if !found {
+			return false, atoll.ErrNotExist
+		}
+		before := j.Error
+		err := change(j)
+		if j.Error != before {
+			j.Error = cutText(j.Error)
+		}
+		return true, err
+	})
+	if err != nil {
+		return RemoteJob{}, fmt.Errorf("task %q: %w", id, err)
+	}
+	return out, nil
+}
+
+// RemoveRemoteJob forgets a job. One that is not there is no error.
+func (c *Catalog) RemoveRemoteJob(ctx context.Context, id string) error {
+	return c.removeRecord(ctx, remoteJobPrefix+id)
+}

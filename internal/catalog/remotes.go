@@ -1,0 +1,248 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// The records of remotes lie under one prefix of the state, so every server has them in memory.
+const (
+	remotesPrefix    = statePrefix + "remote/"
+	remotePrefix     = remotesPrefix + "name/"
+	remoteCopyPrefix = remotesPrefix + "copy/"
+	remoteJobPrefix  = remotesPrefix + "job/"
+)
+
+// LevelRemotes is the level from which a cluster can have remotes. An older leader would delete
+// the versions that wait to be copied.
+const LevelRemotes = 5
+
+// MaxRemotes is how many remotes a cluster can have.
+const MaxRemotes = 64
+
+// RemoteKind says what a remote is.
+type RemoteKind string
+
+// Kinds of remotes.
+const (
+	RemoteS3        RemoteKind = "s3"
+	RemoteDirectory RemoteKind = "directory"
+	RemoteCluster   RemoteKind = "atoll"
+)
+
+// Remote is a place outside the cluster that receives copies of media. It holds no secret, only
+// the paths of files that every server has.
+type Remote struct {
+	Name    string     `json:"name"`
+	Kind    RemoteKind `json:"kind"`
+	Address string     `json:"address"`
+	// Identity is that of the repository or cluster that answered when the remote was added.
+	// Another one at the same address is refused.
+	Identity string `json:"identity,omitempty"`
+	Region   string `json:"region,omitempty"`
+	// CredentialsFile has the login. Without one, an S3 store gets the servers' environment.
+	CredentialsFile string `json:"credentialsFile,omitempty"`
+	// KeyFile has the key of a store; empty if it is not encrypted.
+	KeyFile string `json:"keyFile,omitempty"`
+	// CAFile has the certificates that the remote's own is checked against; empty for the system's.
+	CAFile   string    `json:"caFile,omitempty"`
+	Rate     int64     `json:"rate,omitempty"` // bytes a second for each server; 0 is no limit
+	ReadOnly bool      `json:"readOnly,omitempty"`
+	Created  time.Time `json:"created"`
+}
+
+// IsStore reports whether the remote keeps copies as objects, rather than being a cluster.
+func (r Remote) IsStore() bool { return r.Kind != RemoteCluster }
+
+var remoteName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$`)
+
+// ValidateRemoteName is ErrInvalid for what cannot be the name of a remote.
+func ValidateRemoteName(name string) error {
+	if !remoteName.MatchString(name) {
+		return fmt.Errorf(`remote name %q: want 1 to 63 letters, digits, ".", "_" and "-", beginning with a letter or digit: %w`, name, atoll.ErrInvalid)
+	}
+	return nil
+}
+
+// AddRemote records a remote. ErrExist if its name is taken.
+func (c *Catalog) AddRemote(ctx context.Context, r Remote) (Remote, error) {
+	if err := ValidateRemoteName(r.Name); err != nil {
+		return Remote{}, err
+	}
+	if len(c.State().Remotes) >= MaxRemotes {
+		return Remote{}, fmt.Errorf("add remote %q: a cluster can have %d: %w", r.Name, MaxRemotes, atoll.ErrTooLarge)
+	}
+	r.Created = now()
+	_, err := changeRecord(ctx, c, remotePrefix+r.Name, nil, func(old *Remote, found bool) (bool, error) {
+		if found {
+			return false, atoll.ErrExist
+		}
+		*old = r
+		return true, nil
+	})
+	if err != nil {
+		return Remote{}, fmt.Errorf("add remote %q: %w", r.Name, err)
+	}
+	return r, nil
+}
+
+// Remote reads a remote's record, which State may not show yet. ErrNotExist.
+func (c *Catalog) Remote(ctx context.Context, name string) (r Remote, err error) {
+	if err := ValidateRemoteName(name); err != nil {
+		return r, err
+	}
+	if err := c.readRecord(ctx, remotePrefix+name, &r); err != nil {
+		return r, fmt.Errorf("remote %q: %w", name, err)
+	}
+	return r, nil
+}
+
+// UpdateRemote changes a remote. ErrNotExist.
+func (c *Catalog) UpdateRemote(ctx context.Context, name string, change func(*Remote)) (Remote, error) {
+	r, err := changeRecord(ctx, c, remotePrefix+name, nil, func(r *Remote, found bool) (bool, error) {
+		if !found {
+			return false, atoll.ErrNotExist
+		}
+		change(r)
+		return true, nil
+	})
+	if err != nil {
+		return Remote{}, fmt.Errorf("change remote %q: %w", name, err)
+	}
+	return r, nil
+}
+
+// RemoveRemote forgets a remote, and what was recorded of its copies. ErrNotExist.
+func (c *Catalog) RemoveRemote(ctx context.Context, name string) error {
+	if _, err := c.Remote(ctx, name); err != nil {
+		return err
+	}
+	for k := range c.State().RemoteCopies {
+		if k.Remote == name {
+			if err := c.RemoveRemoteCopy(ctx, k); err != nil {
+				return err
+			}
+		}
+	}
+	return c.removeRecord(ctx, remotePrefix+name)
+}
+
+func (c *Catalog) readRecord(ctx context.Context, key string, into any) error {
+	ctx, done := bound(ctx)
+	defer done()
+	got, err := c.read(ctx, key)
+	if err != nil {
+		return err
+	}
+	if got[0].Mod == 0 {
+		return atoll.ErrNotExist
+	}
+	return decode(got[0], into)
+}
+
+func (c *Catalog) removeRecord(ctx context.Context, key string) error {
+	return c.changeState(ctx, "", Txn{If: []Cmp{{Key: key, Kind: IfExists}}, Then: []Op{{Key: key, Delete: true}}, Read: []string{key}})
+}
+
+// changeRecord reads a record of the state, lets change edit it, and writes it back if change says
+// so and nobody else has written in between; otherwise it starts over. ErrNotExist if one of the
+// keys in needs is missing.
+func changeRecord[T any](ctx context.Context, c *Catalog, key string, needs []string, change func(record *T, found bool) (write bool, err error)) (T, error) {
+	ctx, done := bound(ctx)
+	defer done()
+	var zero T
+	for range maxRaces {
+		got, err := c.read(ctx, append([]string{key}, needs...)...)
+		if err != nil {
+			return zero, err
+		}
+		conditions := []Cmp{{Key: key, Rev: got[0].Mod}}
+		for i, need := range needs {
+			if got[i+1].Mod == 0 {
+				return zero, atoll.ErrNotExist
+			}
+			conditions = append(conditions, Cmp{Key: need, Kind: IfExists})
+		}
+		var record T
+		if got[0].Mod != 0 {
+			if err := decode(got[0], &record); err != nil {
+				return zero, err
+			}
+		}
+		if write, err := change(&record, got[0].Mod != 0); err != nil || !write {
+			return record, err
+		}
+		w := c.mark()
+		res, ok, err := c.commit(ctx, w, Txn{If: conditions, Then: []Op{{Key: key, Value: encode(w, record)}}, Read: []string{key}})
+		if err != nil {
+			return zero, err
+		}
+		if ok {
+			c.await(ctx, res.Rev)
+			return record, nil
+		}
+	}
+	return zero, atoll.ErrConflict
+}
+
+// cloneRemotes copies the maps of remotes that the events are going to change.
+func (v *view) cloneRemotes(events []KeyEvent) {
+	var remotes, copies, jobs bool
+	for _, ev := range events {
+		remotes = remotes || strings.HasPrefix(ev.Key, remotePrefix)
+		copies = copies || strings.HasPrefix(ev.Key, remoteCopyPrefix)
+		jobs = jobs || strings.HasPrefix(ev.Key, remoteJobPrefix)
+	}
+	if remotes {
+		v.Remotes = maps.Clone(v.Remotes)
+	}
+	if copies {
+		v.RemoteCopies = maps.Clone(v.RemoteCopies)
+	}
+	if jobs {
+		v.RemoteJobs = maps.Clone(v.RemoteJobs)
+	}
+}
+
+// setRemote enters a key under remotesPrefix.
+func (v *view) setRemote(kv KeyValue) error {
+	if name, is := strings.CutPrefix(kv.Key, remotePrefix); is {
+		return enterRecord(&v.Remotes, name, kv)
+	}
+	if id, is := strings.CutPrefix(kv.Key, remoteJobPrefix); is {
+		return enterRecord(&v.RemoteJobs, id, kv)
+	}
+	if k, is := parseRemoteCopyKey(kv.Key); is {
+		return enterRecord(&v.RemoteCopies, k, kv)
+	}
+	return nil // of a newer program
+}
+
+// unsetRemote removes a key under remotesPrefix.
+func (v *view) unsetRemote(key string) {
+	if name, is := strings.CutPrefix(key, remotePrefix); is {
+		delete(v.Remotes, name)
+	} else if id, is := strings.CutPrefix(key, remoteJobPrefix); is {
+		delete(v.RemoteJobs, id)
+	} else if k, is := parseRemoteCopyKey(key); is {
+		delete(v.RemoteCopies, k)
+	}
+}
+
+func enterRecord[K comparable, T any](records *map[K]T, key K, kv KeyValue) error {
+	var record T
+	if err := decode(kv, &record); err != nil {
+		return err
+	}
+	if *records == nil {
+		*records = map[K]T{}
+	}
+	(*records)[key] = record
+	return nil
+}
