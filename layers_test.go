@@ -43,6 +43,9 @@ var layers = map[string]int{
 
 	"internal/history": 4,
 
+	"internal/remote/objstore": 2,
+	"internal/remote":          3,
+
 	"internal/medium":     5,
 	"internal/controller": 5,
 	"internal/heal":       5,
@@ -122,6 +125,8 @@ var foreign = map[string][]string{
 	"github.com/hanwen/go-fuse":     {"internal/gateway/blockdev", "internal/gateway/fuse", "bench/files"},
 	"golang.org/x/net/webdav":       {"internal/gateway/http"},
 	"github.com/lima-vm":            {"internal/diskimage"},
+	"github.com/minio":              {"internal/remote/objstore"},
+	"filippo.io/age":                {"internal/remote"},
 	"github.com/spf13/cobra":        {"internal/cli", "internal/cli/client", "internal/cli/rbd", "internal/cli/curve", "cmd/atoll"},
 }
 
