@@ -12,6 +12,7 @@ const (
 	MiMei          Name = "mimei"
 	MiMeiAnonymous Name = "mimei-anonymous"
 	HTTP           Name = "http"
+	Remotes        Name = "remotes"
 
 	WriteCache Name = "write-cache"
 	ReadAhead  Name = "read-ahead"
@@ -52,6 +53,7 @@ func table() []row {
 		{MiMei, requests, 8},
 		{MiMeiAnonymous, requests, 3}, // large requests without a user's session
 		{HTTP, requests, 6},
+		{Remotes, requests, 8}, // pages on their way to or from a store or another cluster
 
 		{WriteCache, buffers, 12}, // of volumes and file systems
 		{ReadAhead, buffers, 4},

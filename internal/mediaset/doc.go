@@ -12,6 +12,8 @@
 //   - Two databases swap names only while both are closed (swap.go).
 //   - An import is the only user of its volume and ends whole or not at all, also by
 //     silence, a crash, or the loss of the lease (imports.go).
+//   - The raw pages of a version of any kind go out by a PageReader and in by a PageWriter. Clients
+//     see only whole versions of what is written (pagewriter.go).
 //   - Set's mutex is held for memory work only.
 //
 // Invariants of a volume's sole writer (writers.go):

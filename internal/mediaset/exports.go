@@ -162,7 +162,7 @@ func (v *Set) admitted(o *Handle, staging string) error {
 	case s != nil && (s.ID != staging || s.begun):
 		return api.WithHint(fmt.Errorf("volume %q has an import in progress: %w", o.Name, atoll.ErrBusy), "wait until the import has finished")
 	}
-	return nil
+	return RefuseReceiving(o.Medium.Info())
 }
 
 // Release is that of nbd.Exports.

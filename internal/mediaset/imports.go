@@ -49,7 +49,7 @@ type Staging struct {
 	Written int64
 	begun   bool // the end has, which it does once; guarded by Set.mu
 
-	database bool // ImportDatabase runs it; its ID is no credential
+	database bool // ImportDatabase or a PageWriter runs it; its ID is no credential
 }
 
 // PropTemporary is the property of versions that a client makes for itself, to
@@ -66,6 +66,9 @@ type stagingNote struct {
 // Stage makes an import the only user of an open volume, checks the start, and
 // keeps the way back.
 func (v *Set) Stage(ctx context.Context, o *Handle, rec catalog.Medium, r *atollv1.BeginImportRequest) (*Staging, error) {
+	if err := RefuseReceiving(o.Medium.Info()); err != nil {
+		return nil, err
+	}
 	s := &Staging{ID: NewID(), seen: time.Now(), Begin: time.Now(), Written: o.Volume.Stats().WriteBytes}
 	if err := v.ifDetached(ctx, o, func() error { return v.claim(ctx, o, s, v.CountClients) }); err != nil {
 		return nil, err

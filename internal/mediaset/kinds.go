@@ -78,6 +78,8 @@ type Inside struct {
 	restored bool        // the first tenant was replaced
 
 	importing bool // only the import may use the tenant (dbimport.go)
+	receiving bool // open leaves the tenant to resume (pagewriter.go)
+	closed    bool // for good
 }
 
 // open opens what rec says that vol holds.
@@ -87,6 +89,9 @@ func (i *Inside) open(ctx context.Context, v *Set, vol *volume.Volume, rec catal
 	}
 	i.reopen = func(ctx context.Context) (Tenant, error) { return v.openTenant(ctx, vol, rec, i) }
 	i.ended = make(chan struct{})
+	if i.receiving {
+		return nil
+	}
 	if i.tenant, err = i.reopen(ctx); err == nil {
 		v.wg.Go(func() { v.watchTenant(i, rec.ID) })
 	}
@@ -219,6 +224,7 @@ func (i *Inside) Check(ctx context.Context) error {
 func (i *Inside) close(ctx context.Context) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	i.closed = true
 	if i.tenant == nil {
 		return nil
 	}
@@ -236,6 +242,7 @@ func (i *Inside) close(ctx context.Context) error {
 func (i *Inside) abort() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	i.closed = true
 	if i.tenant != nil {
 		i.tenant.Abort()
 		i.tenant = nil
@@ -328,6 +335,10 @@ func (v *Set) VisitRecord(ctx context.Context, rec catalog.Medium, version strin
 	}
 	o, err := v.Acquire(ctx, rec)
 	if err != nil {
+		return nil, err
+	}
+	if err := RefuseReceiving(o.Medium.Info()); err != nil {
+		v.Put(o)
 		return nil, err
 	}
 	s, err := newStay(&o.Inside, rec, name, func() { v.Put(o) })

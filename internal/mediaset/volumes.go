@@ -57,6 +57,8 @@ type Handle struct {
 	writers  *writers
 	counted  activity // as of countActivity
 
+	pagesClaimed atomic.Bool // see claimPages
+
 	// Guarded by Set.mu.
 	refs    int
 	users   int        // of refs, those of gateways
@@ -307,7 +309,7 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 		if err == nil {
 			o.Medium, o.room, o.writers = m, newAllowance(o, rec), newWriters(m, o.Volume, mode)
 			if err = tidyImports(ctx, o); err == nil {
-				o.Inside.room, o.Inside.epoch = o.room, m.Epoch()
+				o.Inside.room, o.Inside.epoch, o.Inside.receiving = o.room, m.Epoch(), Receiving(m.Info())
 				err = o.Inside.open(ctx, v, o.Volume, rec)
 			}
 			if err != nil {

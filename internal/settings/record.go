@@ -175,9 +175,13 @@ const (
 	Kept        State = reserved + "kept"         // bytes that a deleted medium takes for its clones
 	AdminLimits State = reserved + "limits.admin" // an administrator's limits, where the owner has changed them
 	Attachments State = reserved + "attachments"  // the block devices that may write to a volume
+	Incomplete  State = reserved + "incomplete"   // a new medium is being restored; the text says from where
+	Mirror      State = reserved + "mirror"       // the medium is read-only, as a member of the mirror of this name
 )
 
-func states() []State { return []State{Staging, ImportLock, Kept, AdminLimits, Attachments} }
+func states() []State {
+	return []State{Staging, ImportLock, Kept, AdminLimits, Attachments, Incomplete, Mirror}
+}
 
 // Of returns the state's text in a record, empty if there is none.
 func (k State) Of(m catalog.Medium) string { return m.Props[string(k)] }

@@ -1,0 +1,351 @@
+package mediaset
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strconv"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// Raw pages are written to a medium's working state, which no client sees meanwhile:
+//
+//   - An ordinary medium is claimed as for an import (imports.go), and its file system or
+//     database is closed. It is rolled back unless the writer commits, also after a crash.
+//   - A receiving medium, which is an incomplete new one or a mirror, says so in its record. No
+//     server opens what lies in its working state or admits a client to it, so there is nothing
+//     to roll back, and a writer may resume what another began.
+//
+// The pages of an index are not checked until they are used, and may name any owner, mode or
+// device. So only administrators may cause them to be written.
+
+// Receiving reports whether the working state of a medium is for a PageWriter only.
+func Receiving(rec catalog.Medium) bool {
+	return settings.Incomplete.Of(rec) != "" || settings.Mirror.Of(rec) != ""
+}
+
+// RefuseReceiving returns the error for a client that wants the working state of a receiving
+// medium, and nil for any other medium.
+func RefuseReceiving(rec catalog.Medium) error {
+	if mirror := settings.Mirror.Of(rec); mirror != "" {
+		return api.WithHint(fmt.Errorf("%s is a mirror: %w", Called(rec), atoll.ErrReadOnly),
+			fmt.Sprintf("clone it, or make it writable with %q", "atoll mirror promote "+mirror))
+	}
+	if source := settings.Incomplete.Of(rec); source != "" {
+		return api.WithHint(fmt.Errorf("%s is incomplete: its restore from %s has not finished: %w", Called(rec), source, atoll.ErrBusy),
+			"wait for the restore; if it has failed, run it again or remove the medium")
+	}
+	return nil
+}
+
+// CheckLayout refuses pages that this cluster cannot take.
+func (v *Set) CheckLayout(l Layout) error {
+	if _, err := ParseKind(string(l.Kind)); err != nil || l.Kind == "" {
+		return fmt.Errorf("a medium of kind %.32q: %w", l.Kind, atoll.ErrUnsupported)
+	}
+	if _, err := strconv.ParseUint(l.ImageSize, 10, 63); err != nil && l.ImageSize != "" {
+		return fmt.Errorf("image size %.32q: %w", l.ImageSize, atoll.ErrInvalid)
+	}
+	if have, need := v.cat.State().Cluster.Level, max(l.Level, catalog.LevelMirrors); have < need {
+		return api.WithHint(fmt.Errorf("receiving this medium needs format level %d, and the cluster has %d: %w", need, have, atoll.ErrVersion),
+			"upgrade all servers of this cluster")
+	}
+	return volume.CheckSize(l.Size)
+}
+
+// Incomplete gives the record of a medium that is about to be created the kind and size of a
+// layout, and keeps clients out of it until a PageWriter commits. source says in messages where
+// its pages come from. Call it before settings.Create, and pass l.Keyspace to that.
+func (v *Set) Incomplete(m *catalog.Medium, l Layout, source string) error {
+	if err := v.CheckLayout(l); err != nil {
+		return err
+	}
+	m.Kind, m.Size = l.Kind, l.Size
+	settings.Incomplete.Set(m, strconv.Quote(source))
+	return nil
+}
+
+// WriteOptions say what the pages that a PageWriter gets differ from.
+type WriteOptions struct {
+	// Base is the number of a version of the medium; 0 is an empty medium.
+	Base uint64
+	// Resume keeps what an earlier writer of the same pages has flushed to a receiving medium.
+	Resume bool
+}
+
+// PageWriter writes the raw pages of a version into a medium of the same kind, at its primary.
+// WriteAt and Zero may be called concurrently. After they have returned, end it with Commit or Abort.
+type PageWriter struct {
+	set     *Set
+	o       *Handle
+	layout  Layout
+	staging *Staging // nil for a receiving medium
+	ended   bool
+}
+
+// WritePages opens a medium here and makes the caller its only writer. An ordinary volume must
+// have no clients (ErrBusy); those of a file system or database are kept out until the end.
+func (v *Set) WritePages(ctx context.Context, rec catalog.Medium, l Layout, opts WriteOptions) (*PageWriter, error) {
+	if err := v.CheckLayout(l); err != nil {
+		return nil, err
+	}
+	if err := RequireKind(rec, l.Kind); err != nil {
+		return nil, err
+	}
+	if have := settings.Of(rec).Keyspace; l.Kind == catalog.KindDB && have != l.Keyspace {
+		return nil, fmt.Errorf("%s has a %s keyspace, not a %.32s one: %w", Called(rec), have, l.Keyspace, atoll.ErrInvalid)
+	}
+	o, err := v.Acquire(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	if err := o.claimPages(); err != nil {
+		v.Put(o)
+		return nil, err
+	}
+	w := &PageWriter{set: v, o: o, layout: l}
+	if err := w.begin(ctx, opts); err != nil {
+		return nil, errors.Join(Named(err, rec), w.Abort())
+	}
+	return w, nil
+}
+
+// claimPages keeps a second writer of pages, or a change of roles, out until o.pagesClaimed is cleared.
+func (o *Handle) claimPages() error {
+	if o.pagesClaimed.Swap(true) {
+		return fmt.Errorf("%s is receiving another version: %w", Called(o.Medium.Info()), atoll.ErrBusy)
+	}
+	return nil
+}
+
+func (w *PageWriter) begin(ctx context.Context, opts WriteOptions) error {
+	o := w.o
+	if !Receiving(o.Medium.Info()) {
+		if opts.Resume {
+			return fmt.Errorf("resume writing pages to a medium that was rolled back: %w", atoll.ErrInvalid)
+		}
+		if err := w.stage(ctx); err != nil {
+			return err
+		}
+	}
+	return o.writers.change(ctx, func() error {
+		if !opts.Resume {
+			if err := o.resetTo(ctx, opts.Base); err != nil {
+				return err
+			}
+		}
+		if o.Volume.Size() == w.layout.Size {
+			return nil
+		}
+		return o.Volume.Resize(ctx, w.layout.Size)
+	})
+}
+
+// stage begins an import to an ordinary medium.
+func (w *PageWriter) stage(ctx context.Context) error {
+	s, err := w.set.isolateAny(ctx, w.o)
+	if w.staging = s; err != nil {
+		return err
+	}
+	return w.o.writers.change(ctx, func() error {
+		return w.set.prepare(ctx, w.o, w.o.Medium.Info(), s, &atollv1.BeginImportRequest{})
+	})
+}
+
+// isolateAny claims an ordinary medium of any kind and closes what lies in it. If it returns a
+// claim, also with an error, the caller has to end that.
+func (v *Set) isolateAny(ctx context.Context, o *Handle) (*Staging, error) {
+	s := &Staging{ID: NewID(), Begin: time.Now(), Written: o.Volume.Stats().WriteBytes, begun: true, database: true}
+	if o.Medium.Info().Kind == catalog.KindVolume {
+		if err := v.ifDetached(ctx, o, func() error { return v.claim(ctx, o, s, v.CountClients) }); err != nil {
+			return nil, err
+		}
+		return s, nil
+	}
+	v.mu.Lock()
+	err := v.admitted(o, "")
+	if err == nil {
+		o.staging = s
+	}
+	v.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	// Closing stores all that was acknowledged. It must finish even if the caller leaves.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), CloseTimeout)
+	defer cancel()
+	return s, o.Inside.suspend(ctx)
+}
+
+// resetTo makes the working state that of a version, or empty for 0.
+func (o *Handle) resetTo(ctx context.Context, number uint64) error {
+	if number == 0 {
+		return o.Volume.Zero(ctx, 0, o.Volume.Size(), true, false)
+	}
+	version, err := Resolve(o, medium.VersionSpec{Number: number})
+	if err != nil {
+		return err
+	}
+	if err := unchanged(ctx, o, version); !errors.Is(err, atoll.ErrConflict) {
+		return err
+	}
+	return o.Volume.Restore(ctx, number)
+}
+
+// WriteAt writes a copy of p. Quotas apply.
+func (w *PageWriter) WriteAt(ctx context.Context, p []byte, off int64) error {
+	return w.o.Raw.Write(ctx, nil, p, off, false)
+}
+
+// Zero makes a range a hole.
+func (w *PageWriter) Zero(ctx context.Context, off, n int64) error {
+	return w.o.Raw.Zero(ctx, off, n, true, false)
+}
+
+// Flush makes what was written durable, for a writer that resumes.
+func (w *PageWriter) Flush(ctx context.Context) error { return w.o.Volume.Flush(ctx) }
+
+// Commit makes a version of the pages and checks that it opens. Unless the medium is a mirror, they
+// are also its working state from then on, and clients are admitted. It ends the writer; after an
+// error it has aborted, unless the error says that the outcome is unknown.
+func (w *PageWriter) Commit(ctx context.Context, opts volume.BackupOptions) (medium.Version, error) {
+	version, err := w.makeVersion(ctx, opts)
+	if err != nil {
+		return medium.Version{}, errors.Join(err, w.Abort())
+	}
+	defer w.end()
+	v, o := w.set, w.o
+	if settings.Mirror.Of(o.Medium.Info()) != "" {
+		return version, nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), CloseTimeout)
+	defer cancel()
+	err = o.Medium.Update(ctx, func(m *catalog.Medium) {
+		settings.Incomplete.Set(m, "")
+		settings.Staging.Set(m, "")
+		setImageSize(m, w.layout.ImageSize)
+	})
+	if err == nil && w.staging != nil {
+		err = v.FinishImport(ctx, o, w.staging)
+	}
+	if err != nil {
+		v.Drop(o) // the next open goes by the record
+		return medium.Version{}, fmt.Errorf("it is not known whether %s has the new version: %v: %w", Called(o.Medium.Info()), err, atoll.ErrUnavailable)
+	}
+	v.resume(ctx, o)
+	return version, nil
+}
+
+// setImageSize notes the exact size of an image in its record, or that it is a multiple of 4 KiB.
+func setImageSize(m *catalog.Medium, size string) {
+	if m.Props[propImageSize] != size {
+		_ = settings.ChangeProperties(m, map[string]string{propImageSize: size}) // without it, clients round up
+	}
+}
+
+// makeVersion makes the version of a commit, and deletes it again if what lies in it does not open.
+func (w *PageWriter) makeVersion(ctx context.Context, opts volume.BackupOptions) (medium.Version, error) {
+	if size := w.layout.ImageSize; size != "" {
+		props := map[string]string{propImageSize: size}
+		maps.Copy(props, opts.Props)
+		opts.Props = props
+	}
+	version, err := w.o.Volume.Backup(ctx, opts)
+	if err != nil {
+		return version, err
+	}
+	rec := w.o.Medium.Info()
+	dev, _, err := w.set.OpenVersion(ctx, rec, strconv.FormatUint(version.Number, 10))
+	if err == nil {
+		w.set.Release(dev)
+		return version, nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), CloseTimeout)
+	defer cancel()
+	return version, errors.Join(fmt.Errorf("the received %s does not open: %w", KindName(rec.Kind), err), w.o.DeleteProtected(ctx, version.Number))
+}
+
+// DeleteProtected deletes a version whether it is protected or not.
+func (o *Handle) DeleteProtected(ctx context.Context, number uint64) error {
+	if err := o.Volume.Settled(ctx); err != nil {
+		return err
+	}
+	if st := o.State(); st.Find(number) != nil && st.Find(number).Flags&medium.FlagProtected != 0 {
+		err := o.Medium.Edit(ctx, func(st *medium.State) error {
+			if version := st.Find(number); version != nil {
+				version.Flags &^= medium.FlagProtected
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return o.Volume.DeleteVersion(ctx, number)
+}
+
+// Abort rolls an ordinary medium back; if that fails, its next open does. A receiving one keeps
+// what was written. After Commit it does nothing, so it can be deferred.
+func (w *PageWriter) Abort() error {
+	if w.ended {
+		return nil
+	}
+	defer w.end()
+	if w.staging == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(w.set.closing, CloseTimeout)
+	defer cancel()
+	if err := w.set.TakeBack(ctx, w.o, w.staging); err != nil {
+		return err
+	}
+	w.set.resume(ctx, w.o)
+	return nil
+}
+
+func (w *PageWriter) end() {
+	w.ended = true
+	w.o.pagesClaimed.Store(false)
+	w.set.Put(w.o)
+}
+
+// suspend closes the tenant, which ends all stays, and opens no other until resume.
+func (i *Inside) suspend(ctx context.Context) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.tenant == nil {
+		return nil
+	}
+	defer close(i.ended)
+	t := i.tenant
+	i.tenant = nil
+	return t.Close(ctx)
+}
+
+// resume opens what a suspended or formerly receiving medium holds now. If that fails the medium
+// is closed, and its next user gets the error.
+func (v *Set) resume(ctx context.Context, o *Handle) {
+	i := &o.Inside
+	i.mu.Lock()
+	var err error
+	if i.tenant == nil && i.reopen != nil && !i.closed {
+		i.ended, i.restored = make(chan struct{}), true
+		if i.tenant, err = i.reopen(ctx); err == nil {
+			v.wg.Go(func() { v.watchTenant(i, o.ID) })
+		}
+	}
+	i.mu.Unlock()
+	if err != nil {
+		v.Drop(o)
+	}
+	v.tellDatabases() // a reopened one does not know that its quota is used up
+}
