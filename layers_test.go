@@ -89,6 +89,7 @@ var layers = map[string]int{
 	"internal/route":          10,
 	"internal/health":         11,
 	"internal/maintenance":    11,
+	"internal/offsite":        11,
 	"internal/frontend":       11,
 	"internal/service":        12,
 	"internal/frontend/nbd":   13,

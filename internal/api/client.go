@@ -33,6 +33,7 @@ type Client struct {
 	Trash    atollv1connect.TrashServiceClient
 	Users    atollv1connect.UserServiceClient
 	Tasks    atollv1connect.TaskServiceClient
+	Remotes  atollv1connect.RemoteServiceClient
 	Mounts   atollv1connect.MountServiceClient
 	Insight  atollv1connect.InsightServiceClient
 	Demo     atollv1connect.DemoServiceClient
@@ -118,6 +119,7 @@ func NewClient(addr string, cred Credential, tlsConf *tls.Config) (*Client, erro
 		Trash:    atollv1connect.NewTrashServiceClient(hc, base, opts...),
 		Users:    atollv1connect.NewUserServiceClient(hc, base, opts...),
 		Tasks:    atollv1connect.NewTaskServiceClient(hc, base, opts...),
+		Remotes:  atollv1connect.NewRemoteServiceClient(hc, base, opts...),
 		Mounts:   atollv1connect.NewMountServiceClient(hc, base, opts...),
 		Insight:  atollv1connect.NewInsightServiceClient(hc, base, opts...),
 		Demo:     atollv1connect.NewDemoServiceClient(hc, base, opts...),

@@ -53,6 +53,7 @@ type Backend interface {
 	Trash
 	Users
 	Tasks
+	Remotes
 	FileMounts
 	Insight
 	Rights
@@ -184,6 +185,7 @@ func serveCalls(mux *http.ServeMux, o Options) {
 	mux.Handle(atollv1connect.NewTrashServiceHandler(trashService{b}, opts...))
 	mux.Handle(atollv1connect.NewUserServiceHandler(userService{b}, opts...))
 	mux.Handle(atollv1connect.NewTaskServiceHandler(taskService{b}, opts...))
+	mux.Handle(atollv1connect.NewRemoteServiceHandler(remoteService{b}, opts...))
 	mux.Handle(atollv1connect.NewMountServiceHandler(mountService{b}, opts...))
 	mux.Handle(atollv1connect.NewInsightServiceHandler(insightService{b}, opts...))
 	if o.Demo != nil {

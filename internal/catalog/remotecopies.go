@@ -34,10 +34,10 @@ type RemoteCopy struct {
 	// Since is when copies began to be expected.
 	Since time.Time `json:"since,omitzero"`
 	// Scheduled says that the versions of the medium's schedule are copied to a store, and Keep is
-	// the retention there, written as a schedule; empty for that of the medium's own.
+	// the retention there, written as a schedule.
 	Scheduled bool   `json:"scheduled,omitempty"`
 	Keep      string `json:"keep,omitempty"`
-	// Wanted is the newest version that the schedule has made.
+	// Wanted is the newest version that the schedule has made, until it is copied.
 	Wanted uint64 `json:"wanted,omitempty"`
 
 	// Last is the newest good copy; zero before the first.
@@ -111,4 +111,33 @@ func (c *Catalog) UpdateRemoteCopy(ctx context.Context, m Medium, remote string,
 // RemoveRemoteCopy forgets the record. One that is not there is no error.
 func (c *Catalog) RemoveRemoteCopy(ctx context.Context, k RemoteCopyKey) error {
 	return c.removeRecord(ctx, remoteCopyKey(k))
+}
+
+// CopiesOf returns the records of a medium's copies, by the names of their remotes.
+func (st *State) CopiesOf(id atoll.MediumID) map[string]RemoteCopy {
+	var copies map[string]RemoteCopy
+	for name := range st.Remotes {
+		if c, is := st.RemoteCopies[RemoteCopyKey{id, name}]; is {
+			if copies == nil {
+				copies = map[string]RemoteCopy{}
+			}
+			copies[name] = c
+		}
+	}
+	return copies
+}
+
+// VersionsForRemotes returns the versions of a medium that retention must spare: those that wait
+// to be copied, and the last good copies, with which the next are compared.
+func (st *State) VersionsForRemotes(id atoll.MediumID) map[uint64]bool {
+	needed := map[uint64]bool{}
+	for _, c := range st.CopiesOf(id) {
+		needed[c.Last.Version], needed[c.Wanted] = true, true
+	}
+	for _, j := range st.RemoteJobs {
+		if j.Kind == JobCopy && j.Medium == id && j.Active() {
+			needed[j.Version] = true
+		}
+	}
+	return needed
 }

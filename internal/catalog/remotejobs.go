@@ -33,15 +33,16 @@ type RemoteJob struct {
 	// Medium is the source of a copy, or the target of a restore once that exists.
 	Medium    atoll.MediumID `json:"medium,omitempty"`
 	Name      string         `json:"name,omitempty"`      // of that medium
-	Version   uint64         `json:"version,omitempty"`   // to copy
+	Version   uint64         `json:"version,omitempty"`   // to copy or restore
 	Scheduled bool           `json:"scheduled,omitempty"` // the copy is subject to retention
-	// Copies are the IDs in the store to restore, verify or remove. Verify takes none for all.
-	Copies     []string `json:"copies,omitempty"`
-	Redundancy string   `json:"redundancy,omitempty"` // of the restored medium; empty for the original's
-	ReadData   bool     `json:"readData,omitempty"`   // verify reads every object
-	Rate       int64    `json:"rate,omitempty"`       // bytes a second; 0 for the remote's limit only
+	// CopyID names the copy in the store that is restored or verified, or that a copy has made.
+	CopyID string `json:"copy,omitempty"`
+	// Source restricts a verification to the copies of one medium, as the store names it.
+	Source   string `json:"source,omitempty"`
+	ReadData bool   `json:"readData,omitempty"` // verify reads every object
+	Rate     int64  `json:"rate,omitempty"`     // bytes a second; 0 for the remote's limit only
 
-	// Process runs it; zero while it waits.
+	// Process runs it, or is to. Any server may take a job whose process is zero or gone.
 	Process atoll.UUID `json:"process,omitzero"`
 	// Failures counts the attempts that failed in a row; NotBefore is when the next may start.
 	Failures  int       `json:"failures,omitempty"`
@@ -55,7 +56,7 @@ type RemoteJob struct {
 	// Bytes is what it has sent, read or freed, and Notes what else there is to report.
 	Bytes int64    `json:"bytes,omitempty"`
 	Notes []string `json:"notes,omitempty"`
-	// Error is that of the last attempt, ErrorKind the text of its kind, and Hint what to do.
+	// Error is that of the last attempt, ErrorKind the API's name of its kind, and Hint what to do.
 	Error     string `json:"error,omitempty"`
 	ErrorKind string `json:"errorKind,omitempty"`
 	Hint      string `json:"hint,omitempty"`

@@ -72,6 +72,9 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	if r := s.Scrub; r != nil {
 		a.Wrapped("scrub      ", a.scrubText(r))
 	}
+	for _, r := range s.Remotes {
+		a.Wrapped("remote     ", remoteLine(r))
+	}
 	for _, k := range s.Kept {
 		fmt.Fprintf(a.Out, "kept       %s\n", a.keptLine(k))
 	}

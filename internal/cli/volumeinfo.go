@@ -181,6 +181,12 @@ func (a *App) printVolume(v *atollv1.Volume) {
 	a.lineIf("versions", versionsLine(v))
 	a.lineIf("parent", v.Parent)
 	a.lineIf("schedule", v.Schedule)
+	for _, c := range v.RemoteCopies {
+		a.line("copy", "%s", copyLine(c))
+	}
+	if v.Incomplete {
+		a.line("incomplete", "not restored in full yet; clients are refused")
+	}
 	if v.QuotaBytes > 0 {
 		a.line("quota", "%s", a.quotaLine(v.QuotaBytes, v.GetLiveBytes()))
 	}

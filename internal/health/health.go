@@ -100,7 +100,7 @@ type Monitor struct {
 
 // Start starts the health checks, and the repairs of media that follow from them.
 func (s *Monitor) Start(ctx context.Context) (stop func() error) {
-	s.opts.Registry.MustRegister(healthCollector{s})
+	s.opts.Registry.MustRegister(healthCollector{s}, newCopyCollector(s))
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	every := func(d time.Duration, step func(context.Context)) {
@@ -147,6 +147,9 @@ func (s *Monitor) ownProblems() []catalog.Problem {
 	st := s.cat.State()
 	host := s.session().Process().Host
 	more := s.disks.Problems(st, host)
+	if s.leads() {
+		more = append(more, copyProblems(st, time.Now())...)
+	}
 	if err := s.membership.EtcdMaintenanceError(); err != nil {
 		more = append(more, catalog.Problem{
 			Code: "catalog-maintenance", Severity: catalog.SeverityNote, Object: host,

@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
@@ -111,7 +112,7 @@ func (w *Worker) runSchedule(ctx context.Context, s catalog.Schedule, now time.T
 	if errors.Is(err, atoll.ErrNotExist) || err == nil && m.State != catalog.MediumLive && m.State != catalog.MediumTrashed {
 		return w.cat.SetSchedule(ctx, s.Medium, "")
 	}
-	if err != nil || m.State == catalog.MediumTrashed {
+	if err != nil || m.State == catalog.MediumTrashed || mediaset.Receiving(m) {
 		return err
 	}
 	if s, err = w.cat.NoteSchedule(ctx, s, nil, now.Add(retrySchedule)); err != nil {
@@ -122,16 +123,33 @@ func (w *Worker) runSchedule(ctx context.Context, s catalog.Schedule, now time.T
 	for i, r := range want {
 		names[i], done[r.Name] = r.Name, now
 	}
-	_, err = w.opts.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{
+	made, err := w.opts.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{
 		Media: []string{m.Name}, Memo: "by schedule", Properties: map[string]string{PropMadeBy: strings.Join(names, ",")},
 	})
 	if err != nil {
+		return err
+	}
+	if err := w.wantCopies(ctx, m, made.Versions[0].Number); err != nil {
 		return err
 	}
 	if _, err := w.cat.NoteSchedule(ctx, s, done, time.Time{}); err != nil {
 		return err
 	}
 	return w.thin(ctx, m, rules)
+}
+
+// wantCopies has a version copied to the stores that follow the medium's schedule.
+func (w *Worker) wantCopies(ctx context.Context, m catalog.Medium, version uint64) error {
+	for remote, c := range w.cat.State().CopiesOf(m.ID) {
+		if !c.Scheduled {
+			continue
+		}
+		_, err := w.cat.UpdateRemoteCopy(ctx, m, remote, func(c *catalog.RemoteCopy) { c.Wanted = version })
+		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 // retrySchedule is how long a version that could not be made is not tried again.
@@ -143,7 +161,11 @@ func (w *Worker) thin(ctx context.Context, m catalog.Medium, rules []settings.Ru
 	if err != nil {
 		return err
 	}
+	needed := w.cat.State().VersionsForRemotes(m.ID)
 	for _, n := range surplus(rules, list.Versions) {
+		if needed[n] {
+			continue
+		}
 		_, err := w.opts.Versions.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: m.Name + "@" + strconv.FormatUint(n, 10)})
 		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 			return err

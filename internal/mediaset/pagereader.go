@@ -76,6 +76,9 @@ func (v *Set) ReadPages(ctx context.Context, id atoll.MediumID, spec medium.Vers
 // Version returns the version that is open.
 func (r *PageReader) Version() medium.Version { return r.view.Version() }
 
+// Versions returns the versions of the medium that users saw when it was opened.
+func (r *PageReader) Versions() []medium.Version { return Visible(r.view.State()) }
+
 // Layout returns what WritePages needs to know of it.
 func (r *PageReader) Layout() Layout { return r.layout }
 

@@ -6,11 +6,13 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/disks"
 	"github.com/atollstore/atoll/internal/health"
 	"github.com/atollstore/atoll/internal/maintenance"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/offsite"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/service"
 )
@@ -73,6 +75,11 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 		RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, Demo: s.opts.Demo,
 	})
 	s.wg.Go(func() { s.worker.Run(bg) })
+	jobs := offsite.NewRunner(offsite.Options{
+		Catalog: s.cat, Media: s.volumes, Control: s.control.Backend, Session: s.session, Leads: s.leads, Note: s.events.Note,
+		Stopping: s.stopping, Memory: s.memory.Share(budget.Remotes), Background: s.users, Log: s.log,
+	})
+	s.wg.Go(func() { jobs.Run(bg) })
 	s.wg.Go(func() { s.volumes.Weigh(bg, s.opts.weighEvery) })
 	return nil
 }

@@ -60,6 +60,9 @@ func (b *Backend) eventsOf(ctx context.Context, c api.Call) []catalog.Event {
 	case *atollv1.SetNodeRequest:
 		return []catalog.Event{{Kind: "call", Text: "set node to " + q.State, Object: fmt.Sprintf("node %d", q.Id)}}
 	}
+	if e, is := b.remoteEvent(ctx, c); is {
+		return []catalog.Event{e}
+	}
 	spec, text, related := describeCall(c)
 	if spec == "" {
 		return []catalog.Event{{Kind: "call", Text: c.What, Object: c.Object}}

@@ -376,6 +376,7 @@ func (b *Backend) describeAt(g glance, r catalog.Medium) *atollv1.Volume {
 	if r.Parent != nil {
 		v.Parent = fmt.Sprintf("%v@%d", r.Parent.Medium, r.Parent.Version)
 	}
+	v.RemoteCopies, v.Incomplete = copyStates(b.cat.State(), r), settings.Incomplete.Of(r) != ""
 	v.Attachments = attachmentMessages(mediaset.Attachments(r), g.open[r.ID])
 	if r.Trash != nil {
 		v.Expires = timestamppb.New(r.Trash.Expires)

@@ -126,6 +126,18 @@ func allRPCs() []rpc {
 		{procedure: rpcs.TaskServiceGetTaskProcedure, who: users, rule: rule(rights.getTask)},
 		{procedure: rpcs.TaskServiceCancelTaskProcedure, who: users, rule: rule(rights.cancelTask)},
 
+		{procedure: rpcs.RemoteServiceAddRemoteProcedure, who: admins},
+		{procedure: rpcs.RemoteServiceCheckRemoteProcedure, who: admins},
+		{procedure: rpcs.RemoteServiceListRemotesProcedure, who: admins},
+		{procedure: rpcs.RemoteServiceSetRemoteRateProcedure, who: admins},
+		{procedure: rpcs.RemoteServiceRemoveRemoteProcedure, who: admins},
+		{procedure: rpcs.RemoteServiceCopyToRemoteProcedure, who: admins},
+		{procedure: rpcs.RemoteServiceSetRemoteScheduleProcedure, who: admins},
+		{procedure: rpcs.RemoteServiceListCopiesProcedure, who: admins},
+		{procedure: rpcs.RemoteServiceVerifyRemoteProcedure, who: admins},
+		{procedure: rpcs.RemoteServiceRestoreFromRemoteProcedure, who: admins},
+		{procedure: rpcs.RemoteServicePruneRemoteProcedure, who: admins},
+
 		{procedure: rpcs.MountServiceMountProcedure, who: admins},
 		{procedure: rpcs.MountServiceUnmountProcedure, who: admins},
 		{procedure: rpcs.MountServiceListMountsProcedure, who: admins},

@@ -180,6 +180,7 @@ func (b *Backend) ListTasks(ctx context.Context, r *atollv1.ListTasksRequest) (*
 		}
 	}
 	out.Tasks = append(out.Tasks, b.volumeTasks()...)
+	out.Tasks = append(out.Tasks, b.jobTasks(ctx, r.All)...)
 	var mu sync.Mutex
 	err := b.router.Others(ctx, func(_ catalog.Process, c *api.Client) error {
 		resp, err := c.Tasks.ListTasks(api.Forwarding(ctx), connect.NewRequest(r))
@@ -254,6 +255,9 @@ func (b *Backend) findTask(ctx context.Context, id string) (*task, *api.Client, 
 
 // GetTask implements api.Tasks.
 func (b *Backend) GetTask(ctx context.Context, r *atollv1.GetTaskRequest) (*atollv1.Task, error) {
+	if jobID.MatchString(r.Id) {
+		return b.getJob(ctx, r.Id)
+	}
 	for _, m := range b.volumeTasks() {
 		if m.Id == r.Id {
 			return m, nil
@@ -275,6 +279,9 @@ func (b *Backend) GetTask(ctx context.Context, r *atollv1.GetTaskRequest) (*atol
 
 // CancelTask implements api.Tasks. It returns when the task has ended.
 func (b *Backend) CancelTask(ctx context.Context, r *atollv1.CancelTaskRequest) (*atollv1.Task, error) {
+	if jobID.MatchString(r.Id) {
+		return b.cancelJob(ctx, r.Id)
+	}
 	t, c, err := b.findTask(ctx, r.Id)
 	if err != nil {
 		return nil, err

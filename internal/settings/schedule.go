@@ -97,3 +97,15 @@ func (r Rule) Period(t time.Time) time.Time {
 	}
 	return time.Unix(t.Unix()-t.Unix()%int64(r.Every/time.Second), 0).UTC()
 }
+
+// Interval returns the longest time between two versions that rules make; 0 without rules.
+func Interval(rules []Rule) (shortest time.Duration) {
+	const day = 24 * time.Hour
+	periods := map[string]time.Duration{"hourly": time.Hour, "daily": day, "weekly": 7 * day, "monthly": 31 * day, "yearly": 366 * day}
+	for _, r := range rules {
+		if d := max(r.Every, periods[r.Name]); shortest == 0 || d < shortest {
+			shortest = d
+		}
+	}
+	return shortest
+}

@@ -156,9 +156,10 @@ type GetStatusResponse struct {
 	DefaultReplicas   int32 `protobuf:"varint,26,opt,name=default_replicas,json=defaultReplicas,proto3" json:"default_replicas,omitempty"`         // that usable space is computed with
 	MediaBelowDefault int32 `protobuf:"varint,27,opt,name=media_below_default,json=mediaBelowDefault,proto3" json:"media_below_default,omitempty"` // replicated media with fewer replicas than that
 	// Of raw_total_bytes; what is left of it is free.
-	RawUsedBytes        int64 `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
-	RawReservedBytes    int64 `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
-	RawReclaimableBytes int64 `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
+	RawUsedBytes        int64            `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
+	RawReservedBytes    int64            `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
+	RawReclaimableBytes int64            `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
+	Remotes             []*RemoteSummary `protobuf:"bytes,120,rep,name=remotes,proto3" json:"remotes,omitempty"`                                                      // for administrators
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -401,6 +402,13 @@ func (x *GetStatusResponse) GetRawReclaimableBytes() int64 {
 		return x.RawReclaimableBytes
 	}
 	return 0
+}
+
+func (x *GetStatusResponse) GetRemotes() []*RemoteSummary {
+	if x != nil {
+		return x.Remotes
+	}
+	return nil
 }
 
 // Problem is one thing that is wrong with the cluster.
@@ -3964,6 +3972,8 @@ type Volume struct {
 	QuotaBytes       int64                  `protobuf:"varint,33,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`       // what it may take, one replica, versions included; 0: no limit of its own
 	Server           string                 `protobuf:"bytes,34,opt,name=server,proto3" json:"server,omitempty"`                                  // its primary: the host, or the API address if that host has several servers
 	Attachments      []*Attachment          `protobuf:"bytes,35,rep,name=attachments,proto3" json:"attachments,omitempty"`                        // its writable block devices
+	RemoteCopies     []*CopyState           `protobuf:"bytes,120,rep,name=remote_copies,json=remoteCopies,proto3" json:"remote_copies,omitempty"`
+	Incomplete       bool                   `protobuf:"varint,121,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // a restore from a remote has not finished; clients are refused
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -4241,6 +4251,20 @@ func (x *Volume) GetAttachments() []*Attachment {
 		return x.Attachments
 	}
 	return nil
+}
+
+func (x *Volume) GetRemoteCopies() []*CopyState {
+	if x != nil {
+		return x.RemoteCopies
+	}
+	return nil
+}
+
+func (x *Volume) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
 }
 
 type Attachment struct {
@@ -9342,6 +9366,7 @@ type Task struct {
 	Error         string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
 	Started       *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=started,proto3" json:"started,omitempty"`
 	Ended         *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=ended,proto3" json:"ended,omitempty"`
+	Remote        *RemoteWork            `protobuf:"bytes,120,opt,name=remote,proto3" json:"remote,omitempty"` // of the kinds copy, restore, verify and prune
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9449,6 +9474,13 @@ func (x *Task) GetStarted() *timestamppb.Timestamp {
 func (x *Task) GetEnded() *timestamppb.Timestamp {
 	if x != nil {
 		return x.Ended
+	}
+	return nil
+}
+
+func (x *Task) GetRemote() *RemoteWork {
+	if x != nil {
+		return x.Remote
 	}
 	return nil
 }
@@ -9629,6 +9661,1470 @@ func (x *CancelTaskRequest) GetId() string {
 	return ""
 }
 
+type Remote struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Name            string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Kind            string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"` // s3, directory or atoll; follows from the address
+	Address         string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	Region          string                 `protobuf:"bytes,4,opt,name=region,proto3" json:"region,omitempty"`
+	CredentialsFile string                 `protobuf:"bytes,5,opt,name=credentials_file,json=credentialsFile,proto3" json:"credentials_file,omitempty"` // empty for S3: the servers' environment
+	KeyFile         string                 `protobuf:"bytes,6,opt,name=key_file,json=keyFile,proto3" json:"key_file,omitempty"`
+	CaFile          string                 `protobuf:"bytes,7,opt,name=ca_file,json=caFile,proto3" json:"ca_file,omitempty"`
+	Unencrypted     bool                   `protobuf:"varint,8,opt,name=unencrypted,proto3" json:"unencrypted,omitempty"`            // a store without a key
+	Rate            int64                  `protobuf:"varint,9,opt,name=rate,proto3" json:"rate,omitempty"`                          // bytes a second for each server; 0: no limit
+	ReadOnly        bool                   `protobuf:"varint,10,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"` // only list, verify and restore
+	Created         *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=created,proto3" json:"created,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *Remote) Reset() {
+	*x = Remote{}
+	mi := &file_atoll_proto_msgTypes[148]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Remote) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Remote) ProtoMessage() {}
+
+func (x *Remote) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[148]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Remote.ProtoReflect.Descriptor instead.
+func (*Remote) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{148}
+}
+
+func (x *Remote) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Remote) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Remote) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *Remote) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *Remote) GetCredentialsFile() string {
+	if x != nil {
+		return x.CredentialsFile
+	}
+	return ""
+}
+
+func (x *Remote) GetKeyFile() string {
+	if x != nil {
+		return x.KeyFile
+	}
+	return ""
+}
+
+func (x *Remote) GetCaFile() string {
+	if x != nil {
+		return x.CaFile
+	}
+	return ""
+}
+
+func (x *Remote) GetUnencrypted() bool {
+	if x != nil {
+		return x.Unencrypted
+	}
+	return false
+}
+
+func (x *Remote) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+func (x *Remote) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *Remote) GetCreated() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Created
+	}
+	return nil
+}
+
+// CopyState says how current a medium's copy at a remote is.
+type CopyState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Medium        string                 `protobuf:"bytes,1,opt,name=medium,proto3" json:"medium,omitempty"`
+	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Remote        string                 `protobuf:"bytes,3,opt,name=remote,proto3" json:"remote,omitempty"`
+	Version       uint64                 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`  // of the last good copy; 0: there is none
+	Time          *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=time,proto3" json:"time,omitempty"`         // when that version was made
+	Finished      *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=finished,proto3" json:"finished,omitempty"` // when it had arrived
+	Interval      *durationpb.Duration   `protobuf:"bytes,7,opt,name=interval,proto3" json:"interval,omitempty"` // how often a copy is expected; absent: by command only
+	Keep          string                 `protobuf:"bytes,8,opt,name=keep,proto3" json:"keep,omitempty"`         // the retention in a store, written as a schedule
+	Overdue       bool                   `protobuf:"varint,9,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	Failed        bool                   `protobuf:"varint,10,opt,name=failed,proto3" json:"failed,omitempty"`   // the last attempt did
+	Error         string                 `protobuf:"bytes,11,opt,name=error,proto3" json:"error,omitempty"`      // why; only in ListRemotes
+	Trashed       bool                   `protobuf:"varint,12,opt,name=trashed,proto3" json:"trashed,omitempty"` // the medium is in the trash
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyState) Reset() {
+	*x = CopyState{}
+	mi := &file_atoll_proto_msgTypes[149]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyState) ProtoMessage() {}
+
+func (x *CopyState) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[149]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyState.ProtoReflect.Descriptor instead.
+func (*CopyState) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{149}
+}
+
+func (x *CopyState) GetMedium() string {
+	if x != nil {
+		return x.Medium
+	}
+	return ""
+}
+
+func (x *CopyState) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *CopyState) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *CopyState) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *CopyState) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *CopyState) GetFinished() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Finished
+	}
+	return nil
+}
+
+func (x *CopyState) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *CopyState) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *CopyState) GetOverdue() bool {
+	if x != nil {
+		return x.Overdue
+	}
+	return false
+}
+
+func (x *CopyState) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
+}
+
+func (x *CopyState) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *CopyState) GetTrashed() bool {
+	if x != nil {
+		return x.Trashed
+	}
+	return false
+}
+
+// RemoteSummary sums up the copies at one remote.
+type RemoteSummary struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Media         int32                  `protobuf:"varint,2,opt,name=media,proto3" json:"media,omitempty"`
+	Overdue       int32                  `protobuf:"varint,3,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	Oldest        *CopyState             `protobuf:"bytes,4,opt,name=oldest,proto3" json:"oldest,omitempty"` // of those that are expected, if any are; one without a copy first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoteSummary) Reset() {
+	*x = RemoteSummary{}
+	mi := &file_atoll_proto_msgTypes[150]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoteSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoteSummary) ProtoMessage() {}
+
+func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[150]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoteSummary.ProtoReflect.Descriptor instead.
+func (*RemoteSummary) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{150}
+}
+
+func (x *RemoteSummary) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RemoteSummary) GetMedia() int32 {
+	if x != nil {
+		return x.Media
+	}
+	return 0
+}
+
+func (x *RemoteSummary) GetOverdue() int32 {
+	if x != nil {
+		return x.Overdue
+	}
+	return 0
+}
+
+func (x *RemoteSummary) GetOldest() *CopyState {
+	if x != nil {
+		return x.Oldest
+	}
+	return nil
+}
+
+// Copy is a version of a medium in a store.
+type Copy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // of the medium, when it was copied
+	Kind          string                 `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
+	Owner         string                 `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
+	Version       uint64                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
+	VersionName   string                 `protobuf:"bytes,6,opt,name=version_name,json=versionName,proto3" json:"version_name,omitempty"`
+	Memo          string                 `protobuf:"bytes,7,opt,name=memo,proto3" json:"memo,omitempty"`
+	Time          *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=time,proto3" json:"time,omitempty"` // when the version was made
+	Finished      *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=finished,proto3" json:"finished,omitempty"`
+	SizeBytes     int64                  `protobuf:"varint,10,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // of a volume
+	UsedBytes     int64                  `protobuf:"varint,11,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"` // that a restore writes
+	SentBytes     int64                  `protobuf:"varint,12,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"` // that it added to the store
+	Scheduled     bool                   `protobuf:"varint,13,opt,name=scheduled,proto3" json:"scheduled,omitempty"`                  // retention may delete it
+	Damaged       bool                   `protobuf:"varint,14,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	Source        string                 `protobuf:"bytes,15,opt,name=source,proto3" json:"source,omitempty"` // CLUSTER/MEDIUM, by their ids
+	Group         string                 `protobuf:"bytes,16,opt,name=group,proto3" json:"group,omitempty"`   // common to versions that were made at one moment
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Copy) Reset() {
+	*x = Copy{}
+	mi := &file_atoll_proto_msgTypes[151]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Copy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Copy) ProtoMessage() {}
+
+func (x *Copy) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[151]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Copy.ProtoReflect.Descriptor instead.
+func (*Copy) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{151}
+}
+
+func (x *Copy) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Copy) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Copy) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Copy) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *Copy) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *Copy) GetVersionName() string {
+	if x != nil {
+		return x.VersionName
+	}
+	return ""
+}
+
+func (x *Copy) GetMemo() string {
+	if x != nil {
+		return x.Memo
+	}
+	return ""
+}
+
+func (x *Copy) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *Copy) GetFinished() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Finished
+	}
+	return nil
+}
+
+func (x *Copy) GetSizeBytes() int64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *Copy) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *Copy) GetSentBytes() int64 {
+	if x != nil {
+		return x.SentBytes
+	}
+	return 0
+}
+
+func (x *Copy) GetScheduled() bool {
+	if x != nil {
+		return x.Scheduled
+	}
+	return false
+}
+
+func (x *Copy) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
+func (x *Copy) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *Copy) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+// RemoteWork is what a task of a remote reports beside its progress.
+type RemoteWork struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Medium        string                 `protobuf:"bytes,2,opt,name=medium,proto3" json:"medium,omitempty"` // that is copied or restored
+	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	CopyId        string                 `protobuf:"bytes,4,opt,name=copy_id,json=copyId,proto3" json:"copy_id,omitempty"`
+	Bytes         int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"` // sent, received or freed
+	Notes         []string               `protobuf:"bytes,6,rep,name=notes,proto3" json:"notes,omitempty"`
+	Failure       *ErrorDetail           `protobuf:"bytes,7,opt,name=failure,proto3" json:"failure,omitempty"` // the kind of Task.error. A running task with an error is retried.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoteWork) Reset() {
+	*x = RemoteWork{}
+	mi := &file_atoll_proto_msgTypes[152]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoteWork) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoteWork) ProtoMessage() {}
+
+func (x *RemoteWork) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[152]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoteWork.ProtoReflect.Descriptor instead.
+func (*RemoteWork) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{152}
+}
+
+func (x *RemoteWork) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *RemoteWork) GetMedium() string {
+	if x != nil {
+		return x.Medium
+	}
+	return ""
+}
+
+func (x *RemoteWork) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *RemoteWork) GetCopyId() string {
+	if x != nil {
+		return x.CopyId
+	}
+	return ""
+}
+
+func (x *RemoteWork) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *RemoteWork) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+func (x *RemoteWork) GetFailure() *ErrorDetail {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
+type RemoteTasks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tasks         []*Task                `protobuf:"bytes,1,rep,name=tasks,proto3" json:"tasks,omitempty"`
+	Notes         []string               `protobuf:"bytes,2,rep,name=notes,proto3" json:"notes,omitempty"`      // what was left out or changed; of PruneRemote, the deleted copies
+	Omitted       int32                  `protobuf:"varint,3,opt,name=omitted,proto3" json:"omitted,omitempty"` // copies that a restore of everything could not take
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoteTasks) Reset() {
+	*x = RemoteTasks{}
+	mi := &file_atoll_proto_msgTypes[153]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoteTasks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoteTasks) ProtoMessage() {}
+
+func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[153]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoteTasks.ProtoReflect.Descriptor instead.
+func (*RemoteTasks) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{153}
+}
+
+func (x *RemoteTasks) GetTasks() []*Task {
+	if x != nil {
+		return x.Tasks
+	}
+	return nil
+}
+
+func (x *RemoteTasks) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+func (x *RemoteTasks) GetOmitted() int32 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
+type AddRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        *Remote                `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddRemoteRequest) Reset() {
+	*x = AddRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[154]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddRemoteRequest) ProtoMessage() {}
+
+func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[154]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddRemoteRequest.ProtoReflect.Descriptor instead.
+func (*AddRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{154}
+}
+
+func (x *AddRemoteRequest) GetRemote() *Remote {
+	if x != nil {
+		return x.Remote
+	}
+	return nil
+}
+
+type CheckRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        *Remote                `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Probe         string                 `protobuf:"bytes,2,opt,name=probe,proto3" json:"probe,omitempty"` // an object that has to be in the store
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckRemoteRequest) Reset() {
+	*x = CheckRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[155]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckRemoteRequest) ProtoMessage() {}
+
+func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[155]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckRemoteRequest.ProtoReflect.Descriptor instead.
+func (*CheckRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{155}
+}
+
+func (x *CheckRemoteRequest) GetRemote() *Remote {
+	if x != nil {
+		return x.Remote
+	}
+	return nil
+}
+
+func (x *CheckRemoteRequest) GetProbe() string {
+	if x != nil {
+		return x.Probe
+	}
+	return ""
+}
+
+type CheckRemoteResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckRemoteResponse) Reset() {
+	*x = CheckRemoteResponse{}
+	mi := &file_atoll_proto_msgTypes[156]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckRemoteResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckRemoteResponse) ProtoMessage() {}
+
+func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[156]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckRemoteResponse.ProtoReflect.Descriptor instead.
+func (*CheckRemoteResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{156}
+}
+
+type ListRemotesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRemotesRequest) Reset() {
+	*x = ListRemotesRequest{}
+	mi := &file_atoll_proto_msgTypes[157]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRemotesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRemotesRequest) ProtoMessage() {}
+
+func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[157]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRemotesRequest.ProtoReflect.Descriptor instead.
+func (*ListRemotesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{157}
+}
+
+type ListRemotesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remotes       []*Remote              `protobuf:"bytes,1,rep,name=remotes,proto3" json:"remotes,omitempty"`
+	Summaries     []*RemoteSummary       `protobuf:"bytes,2,rep,name=summaries,proto3" json:"summaries,omitempty"` // in the same order
+	Media         []*CopyState           `protobuf:"bytes,3,rep,name=media,proto3" json:"media,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRemotesResponse) Reset() {
+	*x = ListRemotesResponse{}
+	mi := &file_atoll_proto_msgTypes[158]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRemotesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRemotesResponse) ProtoMessage() {}
+
+func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[158]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRemotesResponse.ProtoReflect.Descriptor instead.
+func (*ListRemotesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{158}
+}
+
+func (x *ListRemotesResponse) GetRemotes() []*Remote {
+	if x != nil {
+		return x.Remotes
+	}
+	return nil
+}
+
+func (x *ListRemotesResponse) GetSummaries() []*RemoteSummary {
+	if x != nil {
+		return x.Summaries
+	}
+	return nil
+}
+
+func (x *ListRemotesResponse) GetMedia() []*CopyState {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+type SetRemoteRateRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Rate          int64                  `protobuf:"varint,2,opt,name=rate,proto3" json:"rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRemoteRateRequest) Reset() {
+	*x = SetRemoteRateRequest{}
+	mi := &file_atoll_proto_msgTypes[159]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRemoteRateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRemoteRateRequest) ProtoMessage() {}
+
+func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[159]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRemoteRateRequest.ProtoReflect.Descriptor instead.
+func (*SetRemoteRateRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{159}
+}
+
+func (x *SetRemoteRateRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetRemoteRateRequest) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+type RemoveRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveRemoteRequest) Reset() {
+	*x = RemoveRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[160]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveRemoteRequest) ProtoMessage() {}
+
+func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[160]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveRemoteRequest.ProtoReflect.Descriptor instead.
+func (*RemoveRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{160}
+}
+
+func (x *RemoveRemoteRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RemoveRemoteRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+type RemoveRemoteResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveRemoteResponse) Reset() {
+	*x = RemoveRemoteResponse{}
+	mi := &file_atoll_proto_msgTypes[161]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveRemoteResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveRemoteResponse) ProtoMessage() {}
+
+func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[161]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveRemoteResponse.ProtoReflect.Descriptor instead.
+func (*RemoveRemoteResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{161}
+}
+
+type CopyToRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Media         []string               `protobuf:"bytes,2,rep,name=media,proto3" json:"media,omitempty"` // NAME or NAME@VERSION
+	Rate          int64                  `protobuf:"varint,3,opt,name=rate,proto3" json:"rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyToRemoteRequest) Reset() {
+	*x = CopyToRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[162]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyToRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyToRemoteRequest) ProtoMessage() {}
+
+func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[162]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyToRemoteRequest.ProtoReflect.Descriptor instead.
+func (*CopyToRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{162}
+}
+
+func (x *CopyToRemoteRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *CopyToRemoteRequest) GetMedia() []string {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+func (x *CopyToRemoteRequest) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+type SetRemoteScheduleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Keep          string                 `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"` // empty: as the medium's schedule says now
+	Off           bool                   `protobuf:"varint,4,opt,name=off,proto3" json:"off,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRemoteScheduleRequest) Reset() {
+	*x = SetRemoteScheduleRequest{}
+	mi := &file_atoll_proto_msgTypes[163]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRemoteScheduleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRemoteScheduleRequest) ProtoMessage() {}
+
+func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[163]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRemoteScheduleRequest.ProtoReflect.Descriptor instead.
+func (*SetRemoteScheduleRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{163}
+}
+
+func (x *SetRemoteScheduleRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *SetRemoteScheduleRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetRemoteScheduleRequest) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *SetRemoteScheduleRequest) GetOff() bool {
+	if x != nil {
+		return x.Off
+	}
+	return false
+}
+
+type ListCopiesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // empty: of all media
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCopiesRequest) Reset() {
+	*x = ListCopiesRequest{}
+	mi := &file_atoll_proto_msgTypes[164]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCopiesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCopiesRequest) ProtoMessage() {}
+
+func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[164]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
+func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{164}
+}
+
+func (x *ListCopiesRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *ListCopiesRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ListCopiesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Copies        []*Copy                `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty"`    // by name, then the oldest first
+	Omitted       int32                  `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"` // beyond the first 100,000
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCopiesResponse) Reset() {
+	*x = ListCopiesResponse{}
+	mi := &file_atoll_proto_msgTypes[165]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCopiesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCopiesResponse) ProtoMessage() {}
+
+func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[165]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
+func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{165}
+}
+
+func (x *ListCopiesResponse) GetCopies() []*Copy {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *ListCopiesResponse) GetOmitted() int32 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
+type VerifyRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Copy          string                 `protobuf:"bytes,2,opt,name=copy,proto3" json:"copy,omitempty"`  // NAME, NAME@VERSION or an id; empty: all
+	Read          bool                   `protobuf:"varint,3,opt,name=read,proto3" json:"read,omitempty"` // download and check all data
+	Rate          int64                  `protobuf:"varint,4,opt,name=rate,proto3" json:"rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyRemoteRequest) Reset() {
+	*x = VerifyRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[166]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyRemoteRequest) ProtoMessage() {}
+
+func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[166]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
+func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{166}
+}
+
+func (x *VerifyRemoteRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *VerifyRemoteRequest) GetCopy() string {
+	if x != nil {
+		return x.Copy
+	}
+	return ""
+}
+
+func (x *VerifyRemoteRequest) GetRead() bool {
+	if x != nil {
+		return x.Read
+	}
+	return false
+}
+
+func (x *VerifyRemoteRequest) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+type RestoreFromRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                  // NAME for its newest copy, NAME@VERSION or an id
+	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`                       // instead: every name that is free here
+	NewName       string                 `protobuf:"bytes,4,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"` // for a single copy
+	At            *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=at,proto3" json:"at,omitempty"`                          // ignore versions that were made later
+	Redundancy    string                 `protobuf:"bytes,6,opt,name=redundancy,proto3" json:"redundancy,omitempty"`          // empty: as the original's
+	Rate          int64                  `protobuf:"varint,7,opt,name=rate,proto3" json:"rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreFromRemoteRequest) Reset() {
+	*x = RestoreFromRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[167]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreFromRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreFromRemoteRequest) ProtoMessage() {}
+
+func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[167]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
+func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{167}
+}
+
+func (x *RestoreFromRemoteRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *RestoreFromRemoteRequest) GetCopies() []string {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *RestoreFromRemoteRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+func (x *RestoreFromRemoteRequest) GetNewName() string {
+	if x != nil {
+		return x.NewName
+	}
+	return ""
+}
+
+func (x *RestoreFromRemoteRequest) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *RestoreFromRemoteRequest) GetRedundancy() string {
+	if x != nil {
+		return x.Redundancy
+	}
+	return ""
+}
+
+func (x *RestoreFromRemoteRequest) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+type PruneRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                // NAME for all its copies, NAME@VERSION or an id
+	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only list them, in notes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PruneRemoteRequest) Reset() {
+	*x = PruneRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[168]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PruneRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PruneRemoteRequest) ProtoMessage() {}
+
+func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[168]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
+func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{168}
+}
+
+func (x *PruneRemoteRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *PruneRemoteRequest) GetCopies() []string {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *PruneRemoteRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
 type MountRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // of a file system, or NAME@VERSION to read
@@ -9645,7 +11141,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9657,7 +11153,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9670,7 +11166,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *MountRequest) GetName() string {
@@ -9728,7 +11224,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9740,7 +11236,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9753,7 +11249,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *MountInfo) GetName() string {
@@ -9801,7 +11297,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9813,7 +11309,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9826,7 +11322,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -9851,7 +11347,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9863,7 +11359,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9876,7 +11372,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 type ListMountsRequest struct {
@@ -9887,7 +11383,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9899,7 +11395,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9912,7 +11408,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 type ListMountsResponse struct {
@@ -9924,7 +11420,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9936,7 +11432,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9949,7 +11445,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{153}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -9968,7 +11464,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9980,7 +11476,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9993,7 +11489,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{154}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -10015,7 +11511,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10027,7 +11523,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10040,7 +11536,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{155}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -10091,7 +11587,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10103,7 +11599,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10116,7 +11612,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{156}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -10213,7 +11709,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10225,7 +11721,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10238,7 +11734,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{157}
+	return file_atoll_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -10264,7 +11760,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10276,7 +11772,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10289,7 +11785,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{158}
+	return file_atoll_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -10308,7 +11804,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10320,7 +11816,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10333,7 +11829,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{159}
+	return file_atoll_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -10351,7 +11847,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10363,7 +11859,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10376,7 +11872,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{160}
+	return file_atoll_proto_rawDescGZIP(), []int{181}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -10396,7 +11892,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10408,7 +11904,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10421,7 +11917,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{161}
+	return file_atoll_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -10489,7 +11985,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10501,7 +11997,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10514,7 +12010,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{162}
+	return file_atoll_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -10540,7 +12036,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10552,7 +12048,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10565,7 +12061,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{163}
+	return file_atoll_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -10630,7 +12126,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10642,7 +12138,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10655,7 +12151,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{164}
+	return file_atoll_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -10744,7 +12240,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10756,7 +12252,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10769,7 +12265,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{165}
+	return file_atoll_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -10790,7 +12286,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10802,7 +12298,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10815,7 +12311,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{166}
+	return file_atoll_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -10855,7 +12351,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10867,7 +12363,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10880,7 +12376,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{167}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *Client) GetProtocol() string {
@@ -10953,7 +12449,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10965,7 +12461,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10978,7 +12474,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -11036,7 +12532,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11048,7 +12544,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11061,7 +12557,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -11098,7 +12594,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11110,7 +12606,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11123,7 +12619,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *Key) GetKey() []byte {
@@ -11174,7 +12670,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11186,7 +12682,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11199,7 +12695,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -11249,7 +12745,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11261,7 +12757,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11274,7 +12770,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -11321,7 +12817,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11333,7 +12829,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11346,7 +12842,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -11409,7 +12905,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11421,7 +12917,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11434,7 +12930,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -11467,7 +12963,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11479,7 +12975,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11492,7 +12988,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -11510,7 +13006,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11522,7 +13018,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11535,7 +13031,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 type AddNodeResponse struct {
@@ -11548,7 +13044,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11560,7 +13056,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11573,7 +13069,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -11598,7 +13094,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vErrorDetail\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\tR\x04hint\"\x12\n" +
-	"\x10GetStatusRequest\"\xb8\b\n" +
+	"\x10GetStatusRequest\"\xeb\b\n" +
 	"\x11GetStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
@@ -11633,7 +13129,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x13media_below_default\x18\x1b \x01(\x05R\x11mediaBelowDefault\x12$\n" +
 	"\x0eraw_used_bytes\x18\x1c \x01(\x03R\frawUsedBytes\x12,\n" +
 	"\x12raw_reserved_bytes\x18\x1d \x01(\x03R\x10rawReservedBytes\x122\n" +
-	"\x15raw_reclaimable_bytes\x18\x1e \x01(\x03R\x13rawReclaimableBytes\"w\n" +
+	"\x15raw_reclaimable_bytes\x18\x1e \x01(\x03R\x13rawReclaimableBytes\x121\n" +
+	"\aremotes\x18x \x03(\v2\x17.atoll.v1.RemoteSummaryR\aremotes\"w\n" +
 	"\aProblem\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x16\n" +
@@ -11898,8 +13395,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x03R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xf3\n" +
-	"\n" +
+	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xcd\v\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -11946,7 +13442,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\vquota_bytes\x18! \x01(\x03R\n" +
 	"quotaBytes\x12\x16\n" +
 	"\x06server\x18\" \x01(\tR\x06server\x126\n" +
-	"\vattachments\x18# \x03(\v2\x14.atoll.v1.AttachmentR\vattachments\x1a=\n" +
+	"\vattachments\x18# \x03(\v2\x14.atoll.v1.AttachmentR\vattachments\x128\n" +
+	"\rremote_copies\x18x \x03(\v2\x13.atoll.v1.CopyStateR\fremoteCopies\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18y \x01(\bR\n" +
+	"incomplete\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -12382,7 +13882,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\aexpires\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\"'\n" +
 	"\x11DeleteUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x14\n" +
-	"\x12DeleteUserResponse\"\xa8\x02\n" +
+	"\x12DeleteUserResponse\"\xd6\x02\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04what\x18\x02 \x01(\tR\x04what\x12\x12\n" +
@@ -12395,7 +13895,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05error\x18\t \x01(\tR\x05error\x124\n" +
 	"\astarted\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x120\n" +
-	"\x05ended\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\"$\n" +
+	"\x05ended\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\x12,\n" +
+	"\x06remote\x18x \x01(\v2\x14.atoll.v1.RemoteWorkR\x06remote\"$\n" +
 	"\x10ListTasksRequest\x12\x10\n" +
 	"\x03all\x18\x01 \x01(\bR\x03all\"9\n" +
 	"\x11ListTasksResponse\x12$\n" +
@@ -12403,7 +13904,125 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0eGetTaskRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"#\n" +
 	"\x11CancelTaskRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\x95\x01\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xca\x02\n" +
+	"\x06Remote\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x16\n" +
+	"\x06region\x18\x04 \x01(\tR\x06region\x12)\n" +
+	"\x10credentials_file\x18\x05 \x01(\tR\x0fcredentialsFile\x12\x19\n" +
+	"\bkey_file\x18\x06 \x01(\tR\akeyFile\x12\x17\n" +
+	"\aca_file\x18\a \x01(\tR\x06caFile\x12 \n" +
+	"\vunencrypted\x18\b \x01(\bR\vunencrypted\x12\x12\n" +
+	"\x04rate\x18\t \x01(\x03R\x04rate\x12\x1b\n" +
+	"\tread_only\x18\n" +
+	" \x01(\bR\breadOnly\x124\n" +
+	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\"\xfe\x02\n" +
+	"\tCopyState\x12\x16\n" +
+	"\x06medium\x18\x01 \x01(\tR\x06medium\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
+	"\x06remote\x18\x03 \x01(\tR\x06remote\x12\x18\n" +
+	"\aversion\x18\x04 \x01(\x04R\aversion\x12.\n" +
+	"\x04time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x126\n" +
+	"\bfinished\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\bfinished\x125\n" +
+	"\binterval\x18\a \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x12\n" +
+	"\x04keep\x18\b \x01(\tR\x04keep\x12\x18\n" +
+	"\aoverdue\x18\t \x01(\bR\aoverdue\x12\x16\n" +
+	"\x06failed\x18\n" +
+	" \x01(\bR\x06failed\x12\x14\n" +
+	"\x05error\x18\v \x01(\tR\x05error\x12\x18\n" +
+	"\atrashed\x18\f \x01(\bR\atrashed\"\x80\x01\n" +
+	"\rRemoteSummary\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05media\x18\x02 \x01(\x05R\x05media\x12\x18\n" +
+	"\aoverdue\x18\x03 \x01(\x05R\aoverdue\x12+\n" +
+	"\x06oldest\x18\x04 \x01(\v2\x13.atoll.v1.CopyStateR\x06oldest\"\xd0\x03\n" +
+	"\x04Copy\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x14\n" +
+	"\x05owner\x18\x04 \x01(\tR\x05owner\x12\x18\n" +
+	"\aversion\x18\x05 \x01(\x04R\aversion\x12!\n" +
+	"\fversion_name\x18\x06 \x01(\tR\vversionName\x12\x12\n" +
+	"\x04memo\x18\a \x01(\tR\x04memo\x12.\n" +
+	"\x04time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x126\n" +
+	"\bfinished\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\bfinished\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\n" +
+	" \x01(\x03R\tsizeBytes\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\v \x01(\x03R\tusedBytes\x12\x1d\n" +
+	"\n" +
+	"sent_bytes\x18\f \x01(\x03R\tsentBytes\x12\x1c\n" +
+	"\tscheduled\x18\r \x01(\bR\tscheduled\x12\x18\n" +
+	"\adamaged\x18\x0e \x01(\bR\adamaged\x12\x16\n" +
+	"\x06source\x18\x0f \x01(\tR\x06source\x12\x14\n" +
+	"\x05group\x18\x10 \x01(\tR\x05group\"\xcc\x01\n" +
+	"\n" +
+	"RemoteWork\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
+	"\x06medium\x18\x02 \x01(\tR\x06medium\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x17\n" +
+	"\acopy_id\x18\x04 \x01(\tR\x06copyId\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x12\x14\n" +
+	"\x05notes\x18\x06 \x03(\tR\x05notes\x12/\n" +
+	"\afailure\x18\a \x01(\v2\x15.atoll.v1.ErrorDetailR\afailure\"c\n" +
+	"\vRemoteTasks\x12$\n" +
+	"\x05tasks\x18\x01 \x03(\v2\x0e.atoll.v1.TaskR\x05tasks\x12\x14\n" +
+	"\x05notes\x18\x02 \x03(\tR\x05notes\x12\x18\n" +
+	"\aomitted\x18\x03 \x01(\x05R\aomitted\"<\n" +
+	"\x10AddRemoteRequest\x12(\n" +
+	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\"T\n" +
+	"\x12CheckRemoteRequest\x12(\n" +
+	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\x12\x14\n" +
+	"\x05probe\x18\x02 \x01(\tR\x05probe\"\x15\n" +
+	"\x13CheckRemoteResponse\"\x14\n" +
+	"\x12ListRemotesRequest\"\xa3\x01\n" +
+	"\x13ListRemotesResponse\x12*\n" +
+	"\aremotes\x18\x01 \x03(\v2\x10.atoll.v1.RemoteR\aremotes\x125\n" +
+	"\tsummaries\x18\x02 \x03(\v2\x17.atoll.v1.RemoteSummaryR\tsummaries\x12)\n" +
+	"\x05media\x18\x03 \x03(\v2\x13.atoll.v1.CopyStateR\x05media\">\n" +
+	"\x14SetRemoteRateRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04rate\x18\x02 \x01(\x03R\x04rate\"?\n" +
+	"\x13RemoveRemoteRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\"\x16\n" +
+	"\x14RemoveRemoteResponse\"W\n" +
+	"\x13CopyToRemoteRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x14\n" +
+	"\x05media\x18\x02 \x03(\tR\x05media\x12\x12\n" +
+	"\x04rate\x18\x03 \x01(\x03R\x04rate\"l\n" +
+	"\x18SetRemoteScheduleRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
+	"\x04keep\x18\x03 \x01(\tR\x04keep\x12\x10\n" +
+	"\x03off\x18\x04 \x01(\bR\x03off\"?\n" +
+	"\x11ListCopiesRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"V\n" +
+	"\x12ListCopiesResponse\x12&\n" +
+	"\x06copies\x18\x01 \x03(\v2\x0e.atoll.v1.CopyR\x06copies\x12\x18\n" +
+	"\aomitted\x18\x02 \x01(\x05R\aomitted\"i\n" +
+	"\x13VerifyRemoteRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
+	"\x04copy\x18\x02 \x01(\tR\x04copy\x12\x12\n" +
+	"\x04read\x18\x03 \x01(\bR\x04read\x12\x12\n" +
+	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\xd7\x01\n" +
+	"\x18RestoreFromRemoteRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
+	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x10\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\x12\x19\n" +
+	"\bnew_name\x18\x04 \x01(\tR\anewName\x12*\n" +
+	"\x02at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1e\n" +
+	"\n" +
+	"redundancy\x18\x06 \x01(\tR\n" +
+	"redundancy\x12\x12\n" +
+	"\x04rate\x18\a \x01(\x03R\x04rate\"]\n" +
+	"\x12PruneRemoteRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
+	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x17\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x95\x01\n" +
 	"\fMountRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x10\n" +
@@ -12654,7 +14273,20 @@ const file_atoll_proto_rawDesc = "" +
 	"\tListTasks\x12\x1a.atoll.v1.ListTasksRequest\x1a\x1b.atoll.v1.ListTasksResponse\x123\n" +
 	"\aGetTask\x12\x18.atoll.v1.GetTaskRequest\x1a\x0e.atoll.v1.Task\x129\n" +
 	"\n" +
-	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xcd\x01\n" +
+	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xab\x06\n" +
+	"\rRemoteService\x129\n" +
+	"\tAddRemote\x12\x1a.atoll.v1.AddRemoteRequest\x1a\x10.atoll.v1.Remote\x12J\n" +
+	"\vCheckRemote\x12\x1c.atoll.v1.CheckRemoteRequest\x1a\x1d.atoll.v1.CheckRemoteResponse\x12J\n" +
+	"\vListRemotes\x12\x1c.atoll.v1.ListRemotesRequest\x1a\x1d.atoll.v1.ListRemotesResponse\x12A\n" +
+	"\rSetRemoteRate\x12\x1e.atoll.v1.SetRemoteRateRequest\x1a\x10.atoll.v1.Remote\x12M\n" +
+	"\fRemoveRemote\x12\x1d.atoll.v1.RemoveRemoteRequest\x1a\x1e.atoll.v1.RemoveRemoteResponse\x12D\n" +
+	"\fCopyToRemote\x12\x1d.atoll.v1.CopyToRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12L\n" +
+	"\x11SetRemoteSchedule\x12\".atoll.v1.SetRemoteScheduleRequest\x1a\x13.atoll.v1.CopyState\x12G\n" +
+	"\n" +
+	"ListCopies\x12\x1b.atoll.v1.ListCopiesRequest\x1a\x1c.atoll.v1.ListCopiesResponse\x12D\n" +
+	"\fVerifyRemote\x12\x1d.atoll.v1.VerifyRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12N\n" +
+	"\x11RestoreFromRemote\x12\".atoll.v1.RestoreFromRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12B\n" +
+	"\vPruneRemote\x12\x1c.atoll.v1.PruneRemoteRequest\x1a\x15.atoll.v1.RemoteTasks2\xcd\x01\n" +
 	"\fMountService\x124\n" +
 	"\x05Mount\x12\x16.atoll.v1.MountRequest\x1a\x13.atoll.v1.MountInfo\x12>\n" +
 	"\aUnmount\x12\x18.atoll.v1.UnmountRequest\x1a\x19.atoll.v1.UnmountResponse\x12G\n" +
@@ -12685,7 +14317,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 186)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 207)
 var file_atoll_proto_goTypes = []any{
 	(*ErrorDetail)(nil),               // 0: atoll.v1.ErrorDetail
 	(*GetStatusRequest)(nil),          // 1: atoll.v1.GetStatusRequest
@@ -12835,339 +14467,401 @@ var file_atoll_proto_goTypes = []any{
 	(*ListTasksResponse)(nil),         // 145: atoll.v1.ListTasksResponse
 	(*GetTaskRequest)(nil),            // 146: atoll.v1.GetTaskRequest
 	(*CancelTaskRequest)(nil),         // 147: atoll.v1.CancelTaskRequest
-	(*MountRequest)(nil),              // 148: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 149: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 150: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 151: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 152: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 153: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 154: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 155: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 156: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 157: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 158: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 159: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 160: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 161: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 162: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 163: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 164: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 165: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 166: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 167: atoll.v1.Client
-	(*ListKeysRequest)(nil),           // 168: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 169: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 170: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 171: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 172: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 173: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 174: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 175: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 176: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 177: atoll.v1.AddNodeResponse
-	nil,                               // 178: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 179: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 180: atoll.v1.Version.PropertiesEntry
-	nil,                               // 181: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 182: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 183: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 184: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 185: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 186: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 187: google.protobuf.Duration
+	(*Remote)(nil),                    // 148: atoll.v1.Remote
+	(*CopyState)(nil),                 // 149: atoll.v1.CopyState
+	(*RemoteSummary)(nil),             // 150: atoll.v1.RemoteSummary
+	(*Copy)(nil),                      // 151: atoll.v1.Copy
+	(*RemoteWork)(nil),                // 152: atoll.v1.RemoteWork
+	(*RemoteTasks)(nil),               // 153: atoll.v1.RemoteTasks
+	(*AddRemoteRequest)(nil),          // 154: atoll.v1.AddRemoteRequest
+	(*CheckRemoteRequest)(nil),        // 155: atoll.v1.CheckRemoteRequest
+	(*CheckRemoteResponse)(nil),       // 156: atoll.v1.CheckRemoteResponse
+	(*ListRemotesRequest)(nil),        // 157: atoll.v1.ListRemotesRequest
+	(*ListRemotesResponse)(nil),       // 158: atoll.v1.ListRemotesResponse
+	(*SetRemoteRateRequest)(nil),      // 159: atoll.v1.SetRemoteRateRequest
+	(*RemoveRemoteRequest)(nil),       // 160: atoll.v1.RemoveRemoteRequest
+	(*RemoveRemoteResponse)(nil),      // 161: atoll.v1.RemoveRemoteResponse
+	(*CopyToRemoteRequest)(nil),       // 162: atoll.v1.CopyToRemoteRequest
+	(*SetRemoteScheduleRequest)(nil),  // 163: atoll.v1.SetRemoteScheduleRequest
+	(*ListCopiesRequest)(nil),         // 164: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),        // 165: atoll.v1.ListCopiesResponse
+	(*VerifyRemoteRequest)(nil),       // 166: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),  // 167: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),        // 168: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),              // 169: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 170: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 171: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 172: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 173: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 174: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 175: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 176: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 177: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 178: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 179: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 180: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 181: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 182: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 183: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 184: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 185: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 186: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 187: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 188: atoll.v1.Client
+	(*ListKeysRequest)(nil),           // 189: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 190: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 191: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 192: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 193: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 194: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 195: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 196: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 197: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 198: atoll.v1.AddNodeResponse
+	nil,                               // 199: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 200: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 201: atoll.v1.Version.PropertiesEntry
+	nil,                               // 202: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 203: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 204: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 205: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 206: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 207: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 208: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	7,   // 0: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	186, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	207, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	4,   // 2: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	5,   // 3: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	6,   // 4: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	3,   // 5: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
-	187, // 6: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	186, // 7: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	186, // 8: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
-	10,  // 9: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	187, // 10: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	186, // 11: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
-	11,  // 12: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
-	16,  // 13: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	187, // 14: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
-	21,  // 15: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	187, // 16: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	186, // 17: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
-	28,  // 18: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
-	43,  // 19: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
-	39,  // 20: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	186, // 21: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	186, // 22: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	187, // 23: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	186, // 24: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	186, // 25: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
-	47,  // 26: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	186, // 27: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	186, // 28: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	186, // 29: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	186, // 30: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	186, // 31: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
-	56,  // 32: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
-	58,  // 33: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
-	57,  // 34: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	187, // 35: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	187, // 36: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	186, // 37: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	178, // 38: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	121, // 39: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	186, // 40: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	60,  // 41: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	186, // 42: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
-	60,  // 43: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	60,  // 44: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	179, // 45: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	121, // 46: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	59,  // 47: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
-	59,  // 48: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	186, // 49: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	186, // 50: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	180, // 51: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	181, // 52: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	79,  // 53: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	80,  // 54: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	79,  // 55: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	79,  // 56: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	79,  // 57: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	79,  // 58: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	182, // 59: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	97,  // 60: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	101, // 61: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	100, // 62: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	183, // 63: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	186, // 64: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	184, // 65: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	111, // 66: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	185, // 67: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	122, // 68: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	122, // 69: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	122, // 70: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	122, // 71: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	122, // 72: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	122, // 73: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	121, // 74: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	186, // 75: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	186, // 76: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	186, // 77: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	186, // 78: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	126, // 79: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	186, // 80: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	186, // 81: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	133, // 82: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	187, // 83: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	186, // 84: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	186, // 85: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	186, // 86: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	143, // 87: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	149, // 88: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	187, // 89: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	186, // 90: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	186, // 91: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	187, // 92: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	156, // 93: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	186, // 94: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	157, // 95: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	157, // 96: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	157, // 97: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	157, // 98: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	157, // 99: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	186, // 100: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	3,   // 101: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	164, // 102: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	167, // 103: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	186, // 104: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	170, // 105: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	186, // 106: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	170, // 107: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	173, // 108: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	186, // 109: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	173, // 110: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	187, // 111: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	1,   // 112: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	8,   // 113: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	12,  // 114: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	13,  // 115: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	14,  // 116: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	19,  // 117: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	22,  // 118: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	24,  // 119: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	17,  // 120: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	26,  // 121: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	29,  // 122: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	30,  // 123: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	31,  // 124: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	33,  // 125: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	35,  // 126: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	37,  // 127: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	44,  // 128: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	40,  // 129: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	41,  // 130: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	45,  // 131: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	48,  // 132: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	50,  // 133: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	53,  // 134: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	54,  // 135: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	65,  // 136: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	69,  // 137: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	73,  // 138: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	70,  // 139: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	74,  // 140: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	75,  // 141: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	77,  // 142: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	66,  // 143: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	67,  // 144: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	68,  // 145: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	61,  // 146: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	63,  // 147: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	80,  // 148: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	82,  // 149: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	84,  // 150: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	85,  // 151: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	87,  // 152: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	88,  // 153: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	90,  // 154: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	91,  // 155: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	93,  // 156: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	94,  // 157: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	95,  // 158: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	98,  // 159: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	102, // 160: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	104, // 161: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	106, // 162: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	107, // 163: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	109, // 164: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	112, // 165: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	113, // 166: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	115, // 167: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	117, // 168: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	118, // 169: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	119, // 170: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	120, // 171: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	125, // 172: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	123, // 173: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	127, // 174: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	128, // 175: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	130, // 176: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	131, // 177: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	134, // 178: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	135, // 179: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	137, // 180: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	141, // 181: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	138, // 182: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	139, // 183: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	144, // 184: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	146, // 185: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	147, // 186: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	148, // 187: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	150, // 188: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	152, // 189: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	154, // 190: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	158, // 191: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	160, // 192: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	162, // 193: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	165, // 194: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	168, // 195: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	171, // 196: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	174, // 197: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	176, // 198: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	2,   // 199: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	9,   // 200: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	10,  // 201: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	10,  // 202: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	15,  // 203: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	20,  // 204: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	23,  // 205: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	25,  // 206: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	18,  // 207: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	27,  // 208: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	27,  // 209: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	27,  // 210: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	32,  // 211: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	34,  // 212: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	36,  // 213: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	38,  // 214: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	43,  // 215: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	38,  // 216: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	42,  // 217: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	46,  // 218: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	49,  // 219: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	51,  // 220: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	52,  // 221: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	55,  // 222: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	59,  // 223: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	72,  // 224: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	59,  // 225: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	71,  // 226: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	59,  // 227: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	76,  // 228: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	78,  // 229: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	59,  // 230: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	59,  // 231: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	59,  // 232: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	62,  // 233: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	64,  // 234: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	81,  // 235: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	83,  // 236: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	81,  // 237: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	86,  // 238: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	79,  // 239: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	89,  // 240: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	79,  // 241: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	92,  // 242: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	59,  // 243: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	143, // 244: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	96,  // 245: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	99,  // 246: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	103, // 247: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	105, // 248: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	79,  // 249: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	108, // 250: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	110, // 251: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	111, // 252: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	114, // 253: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	116, // 254: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	111, // 255: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	111, // 256: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	111, // 257: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	111, // 258: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	121, // 259: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	124, // 260: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	126, // 261: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	129, // 262: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	111, // 263: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	132, // 264: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	133, // 265: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	136, // 266: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	133, // 267: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	142, // 268: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	133, // 269: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	140, // 270: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	145, // 271: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	143, // 272: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	143, // 273: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	149, // 274: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	151, // 275: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	153, // 276: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	155, // 277: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	159, // 278: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	161, // 279: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	163, // 280: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	166, // 281: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	169, // 282: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	172, // 283: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	175, // 284: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	177, // 285: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	199, // [199:286] is the sub-list for method output_type
-	112, // [112:199] is the sub-list for method input_type
-	112, // [112:112] is the sub-list for extension type_name
-	112, // [112:112] is the sub-list for extension extendee
-	0,   // [0:112] is the sub-list for field type_name
+	150, // 6: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
+	208, // 7: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	207, // 8: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	207, // 9: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	10,  // 10: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
+	208, // 11: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	207, // 12: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	11,  // 13: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
+	16,  // 14: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
+	208, // 15: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	21,  // 16: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
+	208, // 17: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	207, // 18: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	28,  // 19: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
+	43,  // 20: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
+	39,  // 21: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
+	207, // 22: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	207, // 23: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	208, // 24: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	207, // 25: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	207, // 26: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	47,  // 27: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
+	207, // 28: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	207, // 29: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	207, // 30: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	207, // 31: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	207, // 32: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	56,  // 33: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
+	58,  // 34: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
+	57,  // 35: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
+	208, // 36: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	208, // 37: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	207, // 38: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	199, // 39: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	121, // 40: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	207, // 41: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	60,  // 42: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
+	149, // 43: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	207, // 44: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	60,  // 45: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	60,  // 46: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	200, // 47: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	121, // 48: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	59,  // 49: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	59,  // 50: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	207, // 51: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	207, // 52: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	201, // 53: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	202, // 54: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	79,  // 55: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	80,  // 56: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	79,  // 57: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	79,  // 58: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	79,  // 59: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	79,  // 60: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	203, // 61: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	97,  // 62: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	101, // 63: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	100, // 64: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	204, // 65: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	207, // 66: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	205, // 67: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	111, // 68: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	206, // 69: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	122, // 70: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	122, // 71: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	122, // 72: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	122, // 73: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	122, // 74: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	122, // 75: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	121, // 76: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	207, // 77: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	207, // 78: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	207, // 79: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	207, // 80: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	126, // 81: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	207, // 82: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	207, // 83: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	133, // 84: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	208, // 85: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	207, // 86: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	207, // 87: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	207, // 88: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	152, // 89: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	143, // 90: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	207, // 91: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	207, // 92: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	207, // 93: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	208, // 94: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	149, // 95: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	207, // 96: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	207, // 97: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	0,   // 98: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	143, // 99: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	148, // 100: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	148, // 101: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	148, // 102: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	150, // 103: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	149, // 104: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	151, // 105: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	207, // 106: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	170, // 107: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	208, // 108: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	207, // 109: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	207, // 110: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	208, // 111: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	177, // 112: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	207, // 113: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	178, // 114: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	178, // 115: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	178, // 116: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	178, // 117: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	178, // 118: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	207, // 119: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	3,   // 120: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	185, // 121: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	188, // 122: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	207, // 123: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	191, // 124: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	207, // 125: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	191, // 126: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	194, // 127: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	207, // 128: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	194, // 129: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	208, // 130: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	1,   // 131: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	8,   // 132: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	12,  // 133: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	13,  // 134: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	14,  // 135: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	19,  // 136: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	22,  // 137: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	24,  // 138: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	17,  // 139: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	26,  // 140: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	29,  // 141: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	30,  // 142: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	31,  // 143: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	33,  // 144: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	35,  // 145: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	37,  // 146: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	44,  // 147: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	40,  // 148: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	41,  // 149: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	45,  // 150: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	48,  // 151: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	50,  // 152: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	53,  // 153: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	54,  // 154: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	65,  // 155: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	69,  // 156: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	73,  // 157: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	70,  // 158: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	74,  // 159: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	75,  // 160: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	77,  // 161: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	66,  // 162: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	67,  // 163: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	68,  // 164: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	61,  // 165: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	63,  // 166: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	80,  // 167: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	82,  // 168: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	84,  // 169: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	85,  // 170: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	87,  // 171: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	88,  // 172: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	90,  // 173: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	91,  // 174: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	93,  // 175: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	94,  // 176: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	95,  // 177: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	98,  // 178: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	102, // 179: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	104, // 180: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	106, // 181: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	107, // 182: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	109, // 183: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	112, // 184: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	113, // 185: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	115, // 186: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	117, // 187: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	118, // 188: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	119, // 189: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	120, // 190: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	125, // 191: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	123, // 192: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	127, // 193: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	128, // 194: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	130, // 195: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	131, // 196: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	134, // 197: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	135, // 198: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	137, // 199: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	141, // 200: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	138, // 201: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	139, // 202: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	144, // 203: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	146, // 204: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	147, // 205: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	154, // 206: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	155, // 207: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	157, // 208: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	159, // 209: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	160, // 210: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	162, // 211: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	163, // 212: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	164, // 213: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	166, // 214: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	167, // 215: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	168, // 216: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	169, // 217: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	171, // 218: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	173, // 219: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	175, // 220: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	179, // 221: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	181, // 222: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	183, // 223: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	186, // 224: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	189, // 225: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	192, // 226: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	195, // 227: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	197, // 228: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	2,   // 229: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	9,   // 230: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	10,  // 231: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	10,  // 232: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	15,  // 233: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	20,  // 234: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	23,  // 235: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	25,  // 236: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	18,  // 237: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	27,  // 238: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	27,  // 239: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	27,  // 240: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	32,  // 241: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	34,  // 242: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	36,  // 243: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	38,  // 244: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	43,  // 245: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	38,  // 246: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	42,  // 247: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	46,  // 248: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	49,  // 249: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	51,  // 250: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	52,  // 251: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	55,  // 252: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	59,  // 253: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	72,  // 254: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	59,  // 255: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	71,  // 256: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	59,  // 257: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	76,  // 258: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	78,  // 259: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	59,  // 260: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	59,  // 261: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	59,  // 262: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	62,  // 263: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	64,  // 264: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	81,  // 265: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	83,  // 266: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	81,  // 267: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	86,  // 268: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	79,  // 269: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	89,  // 270: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	79,  // 271: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	92,  // 272: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	59,  // 273: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	143, // 274: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	96,  // 275: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	99,  // 276: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	103, // 277: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	105, // 278: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	79,  // 279: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	108, // 280: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	110, // 281: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	111, // 282: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	114, // 283: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	116, // 284: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	111, // 285: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	111, // 286: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	111, // 287: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	111, // 288: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	121, // 289: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	124, // 290: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	126, // 291: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	129, // 292: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	111, // 293: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	132, // 294: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	133, // 295: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	136, // 296: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	133, // 297: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	142, // 298: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	133, // 299: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	140, // 300: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	145, // 301: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	143, // 302: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	143, // 303: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	148, // 304: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	156, // 305: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	158, // 306: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	148, // 307: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	161, // 308: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	153, // 309: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	149, // 310: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	165, // 311: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	153, // 312: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	153, // 313: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	153, // 314: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	170, // 315: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	172, // 316: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	174, // 317: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	176, // 318: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	180, // 319: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	182, // 320: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	184, // 321: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	187, // 322: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	190, // 323: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	193, // 324: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	196, // 325: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	198, // 326: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	229, // [229:327] is the sub-list for method output_type
+	131, // [131:229] is the sub-list for method input_type
+	131, // [131:131] is the sub-list for extension type_name
+	131, // [131:131] is the sub-list for extension extendee
+	0,   // [0:131] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -13180,16 +14874,16 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[87].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[111].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[137].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[163].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[184].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   186,
+			NumMessages:   207,
 			NumExtensions: 0,
-			NumServices:   11,
+			NumServices:   12,
 		},
 		GoTypes:           file_atoll_proto_goTypes,
 		DependencyIndexes: file_atoll_proto_depIdxs,

@@ -37,7 +37,25 @@
  * @property {boolean} [open]
  * @property {string[]} [urls]
  * @property {Record<string, Limit | undefined>} [limits]
+ * @property {CopyState[]} [remoteCopies]
+ * @property {boolean} [incomplete]
  */
+
+/**
+ * @typedef {object} CopyState
+ * @property {string} medium
+ * @property {string} remote
+ * @property {string} [version]
+ * @property {string} [time]
+ * @property {string} [interval]
+ * @property {string} [keep]
+ * @property {string} [error]
+ * @property {boolean} [overdue]
+ * @property {boolean} [failed]
+ * @property {boolean} [trashed]
+ */
+
+/** @typedef {{name: string, media?: number, overdue?: number, oldest?: CopyState}} RemoteSummary */
 
 /**
  * @typedef {object} Version

@@ -6,6 +6,7 @@ import { keysPage } from '../pages/keys/page.js'
 import { mediaPage } from '../pages/media/list.js'
 import { mediumPage } from '../pages/medium/page.js'
 import { nodesPage } from '../pages/nodes/page.js'
+import { remotesPage } from '../pages/remotes.js'
 import { settingsPage } from '../pages/settings.js'
 import { trashPage } from '../pages/trash.js'
 import { accountPage, usersPage } from '../pages/users.js'
@@ -46,6 +47,10 @@ export const routes = [
   {
     path: 'nodes', title: 'Nodes', group: 'Cluster', key: 'n', icon: 'M2 2.5h12v4.5H2zM2 9h12v4.5H2zM4.5 4.75h.5M4.5 11.25h.5', adminOnly: true,
     page: nodesPage,
+  },
+  {
+    path: 'remotes', title: 'Remotes', group: 'Cluster', key: 'r', icon: 'M4.5 12.5a3 3 0 0 1-.4-6 4 4 0 0 1 7.8 0 3 3 0 0 1-.4 6z', adminOnly: true,
+    page: remotesPage,
   },
   {
     path: 'events', title: 'Events', group: 'Cluster', key: 'e', icon: 'M1.5 8h3l2-5 3 10 2-5h3', adminOnly: true,

@@ -50,6 +50,8 @@ const (
 	UserServiceName = "atoll.v1.UserService"
 	// TaskServiceName is the fully-qualified name of the TaskService service.
 	TaskServiceName = "atoll.v1.TaskService"
+	// RemoteServiceName is the fully-qualified name of the RemoteService service.
+	RemoteServiceName = "atoll.v1.RemoteService"
 	// MountServiceName is the fully-qualified name of the MountService service.
 	MountServiceName = "atoll.v1.MountService"
 	// InsightServiceName is the fully-qualified name of the InsightService service.
@@ -272,6 +274,38 @@ const (
 	TaskServiceGetTaskProcedure = "/atoll.v1.TaskService/GetTask"
 	// TaskServiceCancelTaskProcedure is the fully-qualified name of the TaskService's CancelTask RPC.
 	TaskServiceCancelTaskProcedure = "/atoll.v1.TaskService/CancelTask"
+	// RemoteServiceAddRemoteProcedure is the fully-qualified name of the RemoteService's AddRemote RPC.
+	RemoteServiceAddRemoteProcedure = "/atoll.v1.RemoteService/AddRemote"
+	// RemoteServiceCheckRemoteProcedure is the fully-qualified name of the RemoteService's CheckRemote
+	// RPC.
+	RemoteServiceCheckRemoteProcedure = "/atoll.v1.RemoteService/CheckRemote"
+	// RemoteServiceListRemotesProcedure is the fully-qualified name of the RemoteService's ListRemotes
+	// RPC.
+	RemoteServiceListRemotesProcedure = "/atoll.v1.RemoteService/ListRemotes"
+	// RemoteServiceSetRemoteRateProcedure is the fully-qualified name of the RemoteService's
+	// SetRemoteRate RPC.
+	RemoteServiceSetRemoteRateProcedure = "/atoll.v1.RemoteService/SetRemoteRate"
+	// RemoteServiceRemoveRemoteProcedure is the fully-qualified name of the RemoteService's
+	// RemoveRemote RPC.
+	RemoteServiceRemoveRemoteProcedure = "/atoll.v1.RemoteService/RemoveRemote"
+	// RemoteServiceCopyToRemoteProcedure is the fully-qualified name of the RemoteService's
+	// CopyToRemote RPC.
+	RemoteServiceCopyToRemoteProcedure = "/atoll.v1.RemoteService/CopyToRemote"
+	// RemoteServiceSetRemoteScheduleProcedure is the fully-qualified name of the RemoteService's
+	// SetRemoteSchedule RPC.
+	RemoteServiceSetRemoteScheduleProcedure = "/atoll.v1.RemoteService/SetRemoteSchedule"
+	// RemoteServiceListCopiesProcedure is the fully-qualified name of the RemoteService's ListCopies
+	// RPC.
+	RemoteServiceListCopiesProcedure = "/atoll.v1.RemoteService/ListCopies"
+	// RemoteServiceVerifyRemoteProcedure is the fully-qualified name of the RemoteService's
+	// VerifyRemote RPC.
+	RemoteServiceVerifyRemoteProcedure = "/atoll.v1.RemoteService/VerifyRemote"
+	// RemoteServiceRestoreFromRemoteProcedure is the fully-qualified name of the RemoteService's
+	// RestoreFromRemote RPC.
+	RemoteServiceRestoreFromRemoteProcedure = "/atoll.v1.RemoteService/RestoreFromRemote"
+	// RemoteServicePruneRemoteProcedure is the fully-qualified name of the RemoteService's PruneRemote
+	// RPC.
+	RemoteServicePruneRemoteProcedure = "/atoll.v1.RemoteService/PruneRemote"
 	// MountServiceMountProcedure is the fully-qualified name of the MountService's Mount RPC.
 	MountServiceMountProcedure = "/atoll.v1.MountService/Mount"
 	// MountServiceUnmountProcedure is the fully-qualified name of the MountService's Unmount RPC.
@@ -2757,6 +2791,362 @@ func (UnimplementedTaskServiceHandler) GetTask(context.Context, *connect.Request
 
 func (UnimplementedTaskServiceHandler) CancelTask(context.Context, *connect.Request[atollv1.CancelTaskRequest]) (*connect.Response[atollv1.Task], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.TaskService.CancelTask is not implemented"))
+}
+
+// RemoteServiceClient is a client for the atoll.v1.RemoteService service.
+type RemoteServiceClient interface {
+	// AddRemote defines a remote after every running server has reached it. An empty
+	// store is set up.
+	AddRemote(context.Context, *connect.Request[atollv1.AddRemoteRequest]) (*connect.Response[atollv1.Remote], error)
+	// CheckRemote has the answering server reach a remote that is about to be added.
+	CheckRemote(context.Context, *connect.Request[atollv1.CheckRemoteRequest]) (*connect.Response[atollv1.CheckRemoteResponse], error)
+	// ListRemotes lists the remotes, and the last good copy of each medium.
+	ListRemotes(context.Context, *connect.Request[atollv1.ListRemotesRequest]) (*connect.Response[atollv1.ListRemotesResponse], error)
+	// SetRemoteRate changes a remote's rate limit.
+	SetRemoteRate(context.Context, *connect.Request[atollv1.SetRemoteRateRequest]) (*connect.Response[atollv1.Remote], error)
+	// RemoveRemote forgets a remote. The copies stay in it.
+	RemoveRemote(context.Context, *connect.Request[atollv1.RemoveRemoteRequest]) (*connect.Response[atollv1.RemoveRemoteResponse], error)
+	// CopyToRemote starts a task for each medium. Media without a version in their name
+	// get one, all at one moment.
+	CopyToRemote(context.Context, *connect.Request[atollv1.CopyToRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error)
+	// SetRemoteSchedule has the versions of a medium's schedule copied, or ends that.
+	SetRemoteSchedule(context.Context, *connect.Request[atollv1.SetRemoteScheduleRequest]) (*connect.Response[atollv1.CopyState], error)
+	// ListCopies lists what a store holds, also from other clusters.
+	ListCopies(context.Context, *connect.Request[atollv1.ListCopiesRequest]) (*connect.Response[atollv1.ListCopiesResponse], error)
+	// VerifyRemote starts a task that checks copies without restoring them.
+	VerifyRemote(context.Context, *connect.Request[atollv1.VerifyRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error)
+	// RestoreFromRemote creates media from copies, and starts a task that fills each.
+	RestoreFromRemote(context.Context, *connect.Request[atollv1.RestoreFromRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error)
+	// PruneRemote deletes the named copies, if any, and starts a task that frees unused space.
+	PruneRemote(context.Context, *connect.Request[atollv1.PruneRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error)
+}
+
+// NewRemoteServiceClient constructs a client for the atoll.v1.RemoteService service. By default, it
+// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
+// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
+// connect.WithGRPCWeb() options.
+//
+// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
+// http://api.acme.com or https://acme.com/grpc).
+func NewRemoteServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) RemoteServiceClient {
+	baseURL = strings.TrimRight(baseURL, "/")
+	remoteServiceMethods := atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods()
+	return &remoteServiceClient{
+		addRemote: connect.NewClient[atollv1.AddRemoteRequest, atollv1.Remote](
+			httpClient,
+			baseURL+RemoteServiceAddRemoteProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("AddRemote")),
+			connect.WithClientOptions(opts...),
+		),
+		checkRemote: connect.NewClient[atollv1.CheckRemoteRequest, atollv1.CheckRemoteResponse](
+			httpClient,
+			baseURL+RemoteServiceCheckRemoteProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("CheckRemote")),
+			connect.WithClientOptions(opts...),
+		),
+		listRemotes: connect.NewClient[atollv1.ListRemotesRequest, atollv1.ListRemotesResponse](
+			httpClient,
+			baseURL+RemoteServiceListRemotesProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("ListRemotes")),
+			connect.WithClientOptions(opts...),
+		),
+		setRemoteRate: connect.NewClient[atollv1.SetRemoteRateRequest, atollv1.Remote](
+			httpClient,
+			baseURL+RemoteServiceSetRemoteRateProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("SetRemoteRate")),
+			connect.WithClientOptions(opts...),
+		),
+		removeRemote: connect.NewClient[atollv1.RemoveRemoteRequest, atollv1.RemoveRemoteResponse](
+			httpClient,
+			baseURL+RemoteServiceRemoveRemoteProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("RemoveRemote")),
+			connect.WithClientOptions(opts...),
+		),
+		copyToRemote: connect.NewClient[atollv1.CopyToRemoteRequest, atollv1.RemoteTasks](
+			httpClient,
+			baseURL+RemoteServiceCopyToRemoteProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("CopyToRemote")),
+			connect.WithClientOptions(opts...),
+		),
+		setRemoteSchedule: connect.NewClient[atollv1.SetRemoteScheduleRequest, atollv1.CopyState](
+			httpClient,
+			baseURL+RemoteServiceSetRemoteScheduleProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("SetRemoteSchedule")),
+			connect.WithClientOptions(opts...),
+		),
+		listCopies: connect.NewClient[atollv1.ListCopiesRequest, atollv1.ListCopiesResponse](
+			httpClient,
+			baseURL+RemoteServiceListCopiesProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("ListCopies")),
+			connect.WithClientOptions(opts...),
+		),
+		verifyRemote: connect.NewClient[atollv1.VerifyRemoteRequest, atollv1.RemoteTasks](
+			httpClient,
+			baseURL+RemoteServiceVerifyRemoteProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("VerifyRemote")),
+			connect.WithClientOptions(opts...),
+		),
+		restoreFromRemote: connect.NewClient[atollv1.RestoreFromRemoteRequest, atollv1.RemoteTasks](
+			httpClient,
+			baseURL+RemoteServiceRestoreFromRemoteProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("RestoreFromRemote")),
+			connect.WithClientOptions(opts...),
+		),
+		pruneRemote: connect.NewClient[atollv1.PruneRemoteRequest, atollv1.RemoteTasks](
+			httpClient,
+			baseURL+RemoteServicePruneRemoteProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("PruneRemote")),
+			connect.WithClientOptions(opts...),
+		),
+	}
+}
+
+// remoteServiceClient implements RemoteServiceClient.
+type remoteServiceClient struct {
+	addRemote         *connect.Client[atollv1.AddRemoteRequest, atollv1.Remote]
+	checkRemote       *connect.Client[atollv1.CheckRemoteRequest, atollv1.CheckRemoteResponse]
+	listRemotes       *connect.Client[atollv1.ListRemotesRequest, atollv1.ListRemotesResponse]
+	setRemoteRate     *connect.Client[atollv1.SetRemoteRateRequest, atollv1.Remote]
+	removeRemote      *connect.Client[atollv1.RemoveRemoteRequest, atollv1.RemoveRemoteResponse]
+	copyToRemote      *connect.Client[atollv1.CopyToRemoteRequest, atollv1.RemoteTasks]
+	setRemoteSchedule *connect.Client[atollv1.SetRemoteScheduleRequest, atollv1.CopyState]
+	listCopies        *connect.Client[atollv1.ListCopiesRequest, atollv1.ListCopiesResponse]
+	verifyRemote      *connect.Client[atollv1.VerifyRemoteRequest, atollv1.RemoteTasks]
+	restoreFromRemote *connect.Client[atollv1.RestoreFromRemoteRequest, atollv1.RemoteTasks]
+	pruneRemote       *connect.Client[atollv1.PruneRemoteRequest, atollv1.RemoteTasks]
+}
+
+// AddRemote calls atoll.v1.RemoteService.AddRemote.
+func (c *remoteServiceClient) AddRemote(ctx context.Context, req *connect.Request[atollv1.AddRemoteRequest]) (*connect.Response[atollv1.Remote], error) {
+	return c.addRemote.CallUnary(ctx, req)
+}
+
+// CheckRemote calls atoll.v1.RemoteService.CheckRemote.
+func (c *remoteServiceClient) CheckRemote(ctx context.Context, req *connect.Request[atollv1.CheckRemoteRequest]) (*connect.Response[atollv1.CheckRemoteResponse], error) {
+	return c.checkRemote.CallUnary(ctx, req)
+}
+
+// ListRemotes calls atoll.v1.RemoteService.ListRemotes.
+func (c *remoteServiceClient) ListRemotes(ctx context.Context, req *connect.Request[atollv1.ListRemotesRequest]) (*connect.Response[atollv1.ListRemotesResponse], error) {
+	return c.listRemotes.CallUnary(ctx, req)
+}
+
+// SetRemoteRate calls atoll.v1.RemoteService.SetRemoteRate.
+func (c *remoteServiceClient) SetRemoteRate(ctx context.Context, req *connect.Request[atollv1.SetRemoteRateRequest]) (*connect.Response[atollv1.Remote], error) {
+	return c.setRemoteRate.CallUnary(ctx, req)
+}
+
+// RemoveRemote calls atoll.v1.RemoteService.RemoveRemote.
+func (c *remoteServiceClient) RemoveRemote(ctx context.Context, req *connect.Request[atollv1.RemoveRemoteRequest]) (*connect.Response[atollv1.RemoveRemoteResponse], error) {
+	return c.removeRemote.CallUnary(ctx, req)
+}
+
+// CopyToRemote calls atoll.v1.RemoteService.CopyToRemote.
+func (c *remoteServiceClient) CopyToRemote(ctx context.Context, req *connect.Request[atollv1.CopyToRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error) {
+	return c.copyToRemote.CallUnary(ctx, req)
+}
+
+// SetRemoteSchedule calls atoll.v1.RemoteService.SetRemoteSchedule.
+func (c *remoteServiceClient) SetRemoteSchedule(ctx context.Context, req *connect.Request[atollv1.SetRemoteScheduleRequest]) (*connect.Response[atollv1.CopyState], error) {
+	return c.setRemoteSchedule.CallUnary(ctx, req)
+}
+
+// ListCopies calls atoll.v1.RemoteService.ListCopies.
+func (c *remoteServiceClient) ListCopies(ctx context.Context, req *connect.Request[atollv1.ListCopiesRequest]) (*connect.Response[atollv1.ListCopiesResponse], error) {
+	return c.listCopies.CallUnary(ctx, req)
+}
+
+// VerifyRemote calls atoll.v1.RemoteService.VerifyRemote.
+func (c *remoteServiceClient) VerifyRemote(ctx context.Context, req *connect.Request[atollv1.VerifyRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error) {
+	return c.verifyRemote.CallUnary(ctx, req)
+}
+
+// RestoreFromRemote calls atoll.v1.RemoteService.RestoreFromRemote.
+func (c *remoteServiceClient) RestoreFromRemote(ctx context.Context, req *connect.Request[atollv1.RestoreFromRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error) {
+	return c.restoreFromRemote.CallUnary(ctx, req)
+}
+
+// PruneRemote calls atoll.v1.RemoteService.PruneRemote.
+func (c *remoteServiceClient) PruneRemote(ctx context.Context, req *connect.Request[atollv1.PruneRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error) {
+	return c.pruneRemote.CallUnary(ctx, req)
+}
+
+// RemoteServiceHandler is an implementation of the atoll.v1.RemoteService service.
+type RemoteServiceHandler interface {
+	// AddRemote defines a remote after every running server has reached it. An empty
+	// store is set up.
+	AddRemote(context.Context, *connect.Request[atollv1.AddRemoteRequest]) (*connect.Response[atollv1.Remote], error)
+	// CheckRemote has the answering server reach a remote that is about to be added.
+	CheckRemote(context.Context, *connect.Request[atollv1.CheckRemoteRequest]) (*connect.Response[atollv1.CheckRemoteResponse], error)
+	// ListRemotes lists the remotes, and the last good copy of each medium.
+	ListRemotes(context.Context, *connect.Request[atollv1.ListRemotesRequest]) (*connect.Response[atollv1.ListRemotesResponse], error)
+	// SetRemoteRate changes a remote's rate limit.
+	SetRemoteRate(context.Context, *connect.Request[atollv1.SetRemoteRateRequest]) (*connect.Response[atollv1.Remote], error)
+	// RemoveRemote forgets a remote. The copies stay in it.
+	RemoveRemote(context.Context, *connect.Request[atollv1.RemoveRemoteRequest]) (*connect.Response[atollv1.RemoveRemoteResponse], error)
+	// CopyToRemote starts a task for each medium. Media without a version in their name
+	// get one, all at one moment.
+	CopyToRemote(context.Context, *connect.Request[atollv1.CopyToRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error)
+	// SetRemoteSchedule has the versions of a medium's schedule copied, or ends that.
+	SetRemoteSchedule(context.Context, *connect.Request[atollv1.SetRemoteScheduleRequest]) (*connect.Response[atollv1.CopyState], error)
+	// ListCopies lists what a store holds, also from other clusters.
+	ListCopies(context.Context, *connect.Request[atollv1.ListCopiesRequest]) (*connect.Response[atollv1.ListCopiesResponse], error)
+	// VerifyRemote starts a task that checks copies without restoring them.
+	VerifyRemote(context.Context, *connect.Request[atollv1.VerifyRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error)
+	// RestoreFromRemote creates media from copies, and starts a task that fills each.
+	RestoreFromRemote(context.Context, *connect.Request[atollv1.RestoreFromRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error)
+	// PruneRemote deletes the named copies, if any, and starts a task that frees unused space.
+	PruneRemote(context.Context, *connect.Request[atollv1.PruneRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error)
+}
+
+// NewRemoteServiceHandler builds an HTTP handler from the service implementation. It returns the
+// path on which to mount the handler and the handler itself.
+//
+// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
+// and JSON codecs. They also support gzip compression.
+func NewRemoteServiceHandler(svc RemoteServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
+	remoteServiceMethods := atollv1.File_atoll_proto.Services().ByName("RemoteService").Methods()
+	remoteServiceAddRemoteHandler := connect.NewUnaryHandler(
+		RemoteServiceAddRemoteProcedure,
+		svc.AddRemote,
+		connect.WithSchema(remoteServiceMethods.ByName("AddRemote")),
+		connect.WithHandlerOptions(opts...),
+	)
+	remoteServiceCheckRemoteHandler := connect.NewUnaryHandler(
+		RemoteServiceCheckRemoteProcedure,
+		svc.CheckRemote,
+		connect.WithSchema(remoteServiceMethods.ByName("CheckRemote")),
+		connect.WithHandlerOptions(opts...),
+	)
+	remoteServiceListRemotesHandler := connect.NewUnaryHandler(
+		RemoteServiceListRemotesProcedure,
+		svc.ListRemotes,
+		connect.WithSchema(remoteServiceMethods.ByName("ListRemotes")),
+		connect.WithHandlerOptions(opts...),
+	)
+	remoteServiceSetRemoteRateHandler := connect.NewUnaryHandler(
+		RemoteServiceSetRemoteRateProcedure,
+		svc.SetRemoteRate,
+		connect.WithSchema(remoteServiceMethods.ByName("SetRemoteRate")),
+		connect.WithHandlerOptions(opts...),
+	)
+	remoteServiceRemoveRemoteHandler := connect.NewUnaryHandler(
+		RemoteServiceRemoveRemoteProcedure,
+		svc.RemoveRemote,
+		connect.WithSchema(remoteServiceMethods.ByName("RemoveRemote")),
+		connect.WithHandlerOptions(opts...),
+	)
+	remoteServiceCopyToRemoteHandler := connect.NewUnaryHandler(
+		RemoteServiceCopyToRemoteProcedure,
+		svc.CopyToRemote,
+		connect.WithSchema(remoteServiceMethods.ByName("CopyToRemote")),
+		connect.WithHandlerOptions(opts...),
+	)
+	remoteServiceSetRemoteScheduleHandler := connect.NewUnaryHandler(
+		RemoteServiceSetRemoteScheduleProcedure,
+		svc.SetRemoteSchedule,
+		connect.WithSchema(remoteServiceMethods.ByName("SetRemoteSchedule")),
+		connect.WithHandlerOptions(opts...),
+	)
+	remoteServiceListCopiesHandler := connect.NewUnaryHandler(
+		RemoteServiceListCopiesProcedure,
+		svc.ListCopies,
+		connect.WithSchema(remoteServiceMethods.ByName("ListCopies")),
+		connect.WithHandlerOptions(opts...),
+	)
+	remoteServiceVerifyRemoteHandler := connect.NewUnaryHandler(
+		RemoteServiceVerifyRemoteProcedure,
+		svc.VerifyRemote,
+		connect.WithSchema(remoteServiceMethods.ByName("VerifyRemote")),
+		connect.WithHandlerOptions(opts...),
+	)
+	remoteServiceRestoreFromRemoteHandler := connect.NewUnaryHandler(
+		RemoteServiceRestoreFromRemoteProcedure,
+		svc.RestoreFromRemote,
+		connect.WithSchema(remoteServiceMethods.ByName("RestoreFromRemote")),
+		connect.WithHandlerOptions(opts...),
+	)
+	remoteServicePruneRemoteHandler := connect.NewUnaryHandler(
+		RemoteServicePruneRemoteProcedure,
+		svc.PruneRemote,
+		connect.WithSchema(remoteServiceMethods.ByName("PruneRemote")),
+		connect.WithHandlerOptions(opts...),
+	)
+	return "/atoll.v1.RemoteService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case RemoteServiceAddRemoteProcedure:
+			remoteServiceAddRemoteHandler.ServeHTTP(w, r)
+		case RemoteServiceCheckRemoteProcedure:
+			remoteServiceCheckRemoteHandler.ServeHTTP(w, r)
+		case RemoteServiceListRemotesProcedure:
+			remoteServiceListRemotesHandler.ServeHTTP(w, r)
+		case RemoteServiceSetRemoteRateProcedure:
+			remoteServiceSetRemoteRateHandler.ServeHTTP(w, r)
+		case RemoteServiceRemoveRemoteProcedure:
+			remoteServiceRemoveRemoteHandler.ServeHTTP(w, r)
+		case RemoteServiceCopyToRemoteProcedure:
+			remoteServiceCopyToRemoteHandler.ServeHTTP(w, r)
+		case RemoteServiceSetRemoteScheduleProcedure:
+			remoteServiceSetRemoteScheduleHandler.ServeHTTP(w, r)
+		case RemoteServiceListCopiesProcedure:
+			remoteServiceListCopiesHandler.ServeHTTP(w, r)
+		case RemoteServiceVerifyRemoteProcedure:
+			remoteServiceVerifyRemoteHandler.ServeHTTP(w, r)
+		case RemoteServiceRestoreFromRemoteProcedure:
+			remoteServiceRestoreFromRemoteHandler.ServeHTTP(w, r)
+		case RemoteServicePruneRemoteProcedure:
+			remoteServicePruneRemoteHandler.ServeHTTP(w, r)
+		default:
+			http.NotFound(w, r)
+		}
+	})
+}
+
+// UnimplementedRemoteServiceHandler returns CodeUnimplemented from all methods.
+type UnimplementedRemoteServiceHandler struct{}
+
+func (UnimplementedRemoteServiceHandler) AddRemote(context.Context, *connect.Request[atollv1.AddRemoteRequest]) (*connect.Response[atollv1.Remote], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.AddRemote is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) CheckRemote(context.Context, *connect.Request[atollv1.CheckRemoteRequest]) (*connect.Response[atollv1.CheckRemoteResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.CheckRemote is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) ListRemotes(context.Context, *connect.Request[atollv1.ListRemotesRequest]) (*connect.Response[atollv1.ListRemotesResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.ListRemotes is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) SetRemoteRate(context.Context, *connect.Request[atollv1.SetRemoteRateRequest]) (*connect.Response[atollv1.Remote], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.SetRemoteRate is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) RemoveRemote(context.Context, *connect.Request[atollv1.RemoveRemoteRequest]) (*connect.Response[atollv1.RemoveRemoteResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.RemoveRemote is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) CopyToRemote(context.Context, *connect.Request[atollv1.CopyToRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.CopyToRemote is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) SetRemoteSchedule(context.Context, *connect.Request[atollv1.SetRemoteScheduleRequest]) (*connect.Response[atollv1.CopyState], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.SetRemoteSchedule is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) ListCopies(context.Context, *connect.Request[atollv1.ListCopiesRequest]) (*connect.Response[atollv1.ListCopiesResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.ListCopies is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) VerifyRemote(context.Context, *connect.Request[atollv1.VerifyRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.VerifyRemote is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) RestoreFromRemote(context.Context, *connect.Request[atollv1.RestoreFromRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.RestoreFromRemote is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) PruneRemote(context.Context, *connect.Request[atollv1.PruneRemoteRequest]) (*connect.Response[atollv1.RemoteTasks], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.PruneRemote is not implemented"))
 }
 
 // MountServiceClient is a client for the atoll.v1.MountService service.

@@ -36,6 +36,8 @@ function health(status) {
       ['Media', isAdmin() && !status.stale && [
         link('#volumes', plural(volumes, 'volume')), ', ', link('#fs', plural(fileSystems, 'file system')), ', ', link('#db', plural(databases, 'database')),
       ]],
+      ['Remotes', status.remotes?.map(({ name, media = 0, oldest }) => h('div', {},
+        link('#remotes', name), `: ${plural(media, 'medium', 'media')}`, oldest?.time && [', oldest copy ', when(oldest.time)]))],
     ]),
   ]
 }

@@ -1,4 +1,5 @@
 // A medium's figures and settings.
+import { copyLine } from '../../lib/copies.js'
 import { h } from '../../lib/dom.js'
 import { bytes, redundancy } from '../../lib/format.js'
 import { mediumLink } from '../../lib/links.js'
@@ -38,10 +39,12 @@ export function details(medium, edit) {
   }
   const volume = medium.kind === 'volume'
   return [h('h2', {}, 'Details'), facts([
+    ['State', medium.incomplete && 'not restored in full yet; clients are refused'],
     volume && setting('Size', bytes(medium.sizeBytes), resize),
     ['Used', medium.mappedBytes && bytes(medium.mappedBytes)],
     setting('Redundancy', redundancy(medium.redundancy), changeRedundancy),
     setting('Schedule', describeSchedule(medium.schedule), changeSchedule),
+    ['Last copy', medium.remoteCopies?.map(copyLine)],
     setting('Quota', medium.quotaBytes && bytes(medium.quotaBytes), isAdmin() && changeQuota),
     volume && setting('Limits', describeLimits(medium), isAdmin() && changeLimits),
     ['Owner', medium.owner],

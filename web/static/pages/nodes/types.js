@@ -29,6 +29,7 @@
  * @property {number} [databases]
  * @property {boolean} [demo]
  * @property {boolean} [stale]
+ * @property {import('../../lib/types.js').RemoteSummary[]} [remotes]
  */
 
 /**

@@ -1,0 +1,228 @@
+package offsite
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/remote"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// PropMadeFor is the property of a version that was made only to be copied. It names the remote.
+// The next good copy there deletes the version.
+const PropMadeFor = "remote"
+
+// copy sends a version to the store, records it as good, and applies retention.
+func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
+	rec, err := r.liveMedium(ctx, j)
+	if err != nil {
+		return err
+	}
+	src, err := openSource(ctx, r.opts.Media, rec, j.Version)
+	if err != nil {
+		return err
+	}
+	defer src.close()
+	version := src.pages.Version()
+	meta := metadataOf(rec, version, src.pages.Layout())
+	meta.Scheduled = j.Scheduled
+	opts := remote.CopyOptions{Progress: j.progress}
+	opts.Medium, opts.Version, opts.Time = sourceName(r.cat.State().Cluster.ID, rec.ID), versionName(version), version.Time
+	if opts.Metadata, err = json.Marshal(meta); err != nil {
+		return err
+	}
+	for _, v := range src.pages.Versions() {
+		opts.Bases = append(opts.Bases, versionName(v))
+	}
+	result, err := store.Copy(qos.WithPacer(ctx, r.opts.Background), src, opts)
+	if err != nil {
+		return err
+	}
+	j.CopyID, j.Bytes = result.ID, result.Sent
+	r.explain(j, result)
+	state, err := r.cat.UpdateRemoteCopy(ctx, rec, j.Remote, func(c *catalog.RemoteCopy) {
+		if c.Error = ""; !version.Time.Before(c.Last.Time) || version.Number > c.Last.Version {
+			c.Last = describe(result.Copy).good()
+		}
+		if c.Wanted == j.Version {
+			c.Wanted = 0
+		}
+	})
+	if err != nil {
+		return err
+	}
+	src.close() // its pin would hold the base's space
+	r.deleteSuperseded(ctx, rec, j)
+	if j.Scheduled && state.Scheduled {
+		r.applyRetention(ctx, store, rec, j, state.Keep)
+	}
+	return nil
+}
+
+// liveMedium returns the record of a job's medium.
+func (r *Runner) liveMedium(ctx context.Context, j *job) (catalog.Medium, error) {
+	rec, err := r.cat.Medium(ctx, j.Medium)
+	if errors.Is(err, atoll.ErrNotExist) || err == nil && rec.State != catalog.MediumLive {
+		return rec, finalError{fmt.Errorf("%q was removed: %w", j.Name, atoll.ErrNotExist)}
+	}
+	return rec, err
+}
+
+// explain notes what a user may not expect of a copy.
+func (r *Runner) explain(j *job, result remote.CopyResult) {
+	before := r.cat.State().RemoteCopies[catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}].Last
+	if result.Base == "" && result.Read > 0 && before.Version != 0 {
+		j.note("copied in full: no version is left both here and in the store to compare with")
+	}
+	if result.Resumed > 0 {
+		j.note("resumed after %s", atoll.FormatSize(result.Resumed))
+	}
+	if result.Repaired > 0 {
+		j.note("sent %s again that the store had lost", atoll.FormatSize(result.Repaired))
+	}
+}
+
+// recordFailure shows a failed copy in the medium's record.
+func (r *Runner) recordFailure(ctx context.Context, j *job, failure error, retry bool) error {
+	rec, err := r.cat.Medium(ctx, j.Medium)
+	if err != nil {
+		return err
+	}
+	_, err = r.cat.UpdateRemoteCopy(ctx, rec, j.Remote, func(c *catalog.RemoteCopy) {
+		if !errors.Is(failure, context.Canceled) {
+			c.Error = failure.Error()
+		}
+		if !retry && c.Wanted == j.Version {
+			c.Wanted = 0
+		}
+	})
+	return err
+}
+
+// deleteSuperseded deletes the older versions that were made only for this remote. One that a
+// user has named, protected or released stays.
+func (r *Runner) deleteSuperseded(ctx context.Context, rec catalog.Medium, j *job) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	list, err := r.opts.Control.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: rec.Name})
+	needed := r.cat.State().VersionsForRemotes(rec.ID)
+	for _, v := range list.GetVersions() {
+		ours := v.MediumId == rec.ID.String() && v.Properties[PropMadeFor] == j.Remote && v.Name == "" && !v.Protected && !v.Release
+		if ours && v.Number < j.Version && !needed[v.Number] && err == nil {
+			_, err = r.opts.Control.DeleteVersion(ctx, &atollv1.DeleteVersionRequest{Name: fmt.Sprintf("%s@%d", rec.Name, v.Number)})
+		}
+	}
+	if err != nil {
+		r.opts.Log.Warn("version of an earlier copy not deleted; the next copy retries", "name", rec.Name, "err", err)
+	}
+}
+
+// applyRetention deletes a medium's expired copies and frees their space. The new copy is good
+// even if that fails, so a failure is only shown.
+func (r *Runner) applyRetention(ctx context.Context, store *Store, rec catalog.Medium, j *job, keep string) {
+	err := retain(ctx, store, sourceName(r.cat.State().Cluster.ID, rec.ID), keep)
+	if err == nil || ctx.Err() != nil {
+		return
+	}
+	text := fmt.Sprintf("old copies were not deleted: %v", err)
+	j.note("%s", text)
+	if _, err := r.cat.UpdateRemoteCopy(ctx, rec, j.Remote, func(c *catalog.RemoteCopy) { c.Error = text }); err != nil {
+		r.opts.Log.Warn(text, "name", rec.Name, "remote", j.Remote)
+	}
+}
+
+func retain(ctx context.Context, store *Store, source, keep string) error {
+	rules, err := settings.ParseSchedule(keep)
+	if err != nil {
+		return err
+	}
+	list, err := store.Listing(ctx, source)
+	if err != nil {
+		return err
+	}
+	old := expired(rules, list.Copies)
+	for _, c := range old {
+		if err := store.Forget(ctx, c.ID); err != nil {
+			return err
+		}
+	}
+	if len(old) > 0 {
+		_, err = store.Prune(ctx, remote.PruneOptions{Medium: source})
+	}
+	return err
+}
+
+// source is a version as the store reads it.
+type source struct {
+	media *mediaset.Set
+	id    atoll.MediumID
+	pages *mediaset.PageReader
+	// against compares the version with the bases that the store has asked for.
+	against map[string]*mediaset.PageReader
+}
+
+func openSource(ctx context.Context, media *mediaset.Set, rec catalog.Medium, version uint64) (*source, error) {
+	pages, err := media.ReadPages(ctx, rec.ID, medium.VersionSpec{Number: version}, 0)
+	if errors.Is(err, atoll.ErrNotExist) {
+		err = finalError{fmt.Errorf("version %d of %s was deleted before it was copied: %w", version, mediaset.Called(rec), atoll.ErrNotExist)}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &source{media: media, id: rec.ID, pages: pages, against: map[string]*mediaset.PageReader{"": pages}}, nil
+}
+
+// Size implements remote.Source.
+func (s *source) Size() int64 { return s.pages.Layout().Size }
+
+// ReadAt implements remote.Source. It yields to clients.
+func (s *source) ReadAt(ctx context.Context, p []byte, off int64) error {
+	if err := qos.Pace(ctx, len(p)); err != nil {
+		return err
+	}
+	return s.pages.ReadAt(ctx, p, off)
+}
+
+// Changes implements remote.Source.
+func (s *source) Changes(ctx context.Context, since string, fn func(off, n int64, zero bool) bool) error {
+	if s.against[since] == nil {
+		var base uint64
+		for _, v := range s.pages.Versions() {
+			if versionName(v) == since {
+				base = v.Number
+			}
+		}
+		var err error = atoll.ErrNotExist
+		var pages *mediaset.PageReader
+		if base != 0 {
+			pages, err = s.media.ReadPages(ctx, s.id, medium.VersionSpec{Number: s.pages.Version().Number}, base)
+		}
+		if errors.Is(err, atoll.ErrNotExist) { // the next attempt has other bases
+			number, _, _ := strings.Cut(since, "/")
+			return fmt.Errorf("version %s was deleted while it was compared: %w", number, atoll.ErrConflict)
+		}
+		if err != nil {
+			return err
+		}
+		s.against[since] = pages
+	}
+	return s.against[since].Changes(ctx, 0, fn)
+}
+
+// close removes the pins. It may be called again.
+func (s *source) close() {
+	for _, pages := range s.against {
+		_ = pages.Close() // a pin that stays ends with the session
+	}
+	clear(s.against)
+}

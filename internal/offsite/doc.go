@@ -1,0 +1,18 @@
+// Package offsite copies versions of media to the stores that administrators have defined as
+// remotes, and restores them. Package remote has the stores' format; this one decides what is
+// copied when, and by which server.
+//
+// All long work is a job in the catalog (catalog.RemoteJob). Every server has a Runner, which
+// runs the jobs that name its process, and takes over those whose process is gone. The leader's
+// also turns schedules into jobs, and forgets old jobs.
+//
+// Rules:
+//
+//   - Secrets are read from files or the environment whenever a store is opened. They are in no
+//     record, message or error.
+//   - A job never sets up a store. A directory that is not mounted is an error, not a new store.
+//   - A copy counts as good only after the store has all of it.
+//   - The copies of one medium to one remote run one at a time, in order.
+//   - Retention deletes only copies that a schedule made, and never the newest of them.
+//   - A restored medium refuses clients until it is whole.
+package offsite

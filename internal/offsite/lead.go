@@ -1,0 +1,140 @@
+package offsite
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+const (
+	leadEvery = time.Second
+	// refreshBatch is how many records the leader compares with their media in one pass.
+	refreshBatch = 20
+	// keepEnded is how long an ended job is kept, unless a schedule made it and all went well.
+	keepEnded = 24 * time.Hour
+	// Beyond manyJobs, ended jobs are kept only until their clients have seen them.
+	manyJobs    = 1000
+	keepBriefly = 10 * time.Minute
+)
+
+// lead does the leader's part until ctx ends. Two that believe to lead do no harm.
+func (r *Runner) lead(ctx context.Context) {
+	var stale []catalog.RemoteCopyKey // not refreshed in this round yet
+	for {
+		changed, st := r.cat.Changed(), r.cat.State()
+		var later <-chan time.Time
+		if len(st.Remotes)+len(st.RemoteCopies)+len(st.RemoteJobs) > 0 {
+			changed, later = nil, time.After(leadEvery)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+			continue
+		case <-later:
+		}
+		if st = r.cat.State(); !r.opts.Leads() || st.Restored != nil {
+			continue
+		}
+		if len(stale) == 0 {
+			stale = slices.Collect(maps.Keys(st.RemoteCopies))
+		}
+		pass, done := context.WithTimeout(ctx, time.Minute)
+		err := errors.Join(r.startScheduled(pass, st), r.forgetJobs(pass, st, time.Now()))
+		for i := 0; i < refreshBatch && len(stale) > 0; i++ {
+			err, stale = errors.Join(err, r.refresh(pass, stale[0])), stale[1:]
+		}
+		done()
+		if err != nil && ctx.Err() == nil {
+			r.opts.Log.Warn("upkeep of remotes failed; retrying", "err", err)
+		}
+	}
+}
+
+// startScheduled adds a job for each version that a schedule wants copied. While a medium's copy
+// runs, newer versions replace each other, so a slow store gets fewer copies and no backlog.
+func (r *Runner) startScheduled(ctx context.Context, st *catalog.State) error {
+	copying := map[catalog.RemoteCopyKey]bool{}
+	for _, j := range st.RemoteJobs {
+		if j.Kind == catalog.JobCopy && j.Active() {
+			copying[catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}] = true
+		}
+	}
+	for key, c := range st.RemoteCopies {
+		if !c.Scheduled || c.Wanted == 0 || c.Trashed || copying[key] {
+			continue
+		}
+		_, err := r.cat.AddRemoteJob(ctx, catalog.RemoteJob{
+			Kind: catalog.JobCopy, Remote: key.Remote, Medium: key.Medium, Name: c.Name, Version: c.Wanted, Scheduled: true,
+			Process: Primary(ctx, r.cat, key.Medium),
+		})
+		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *Runner) forgetJobs(ctx context.Context, st *catalog.State, now time.Time) error {
+	keep := keepEnded
+	if len(st.RemoteJobs) > manyJobs {
+		keep = keepBriefly
+	}
+	for id, j := range st.RemoteJobs {
+		if !j.Active() && (j.Scheduled && j.Error == "" || now.Sub(j.Ended) > keep) {
+			if err := r.cat.RemoveRemoteJob(ctx, id); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// refresh brings a record up to date with its medium's name, state and schedule.
+func (r *Runner) refresh(ctx context.Context, key catalog.RemoteCopyKey) error {
+	st := r.cat.State()
+	c, is := st.RemoteCopies[key]
+	if !is {
+		return nil
+	}
+	rec, err := r.cat.Medium(ctx, key.Medium)
+	if errors.Is(err, atoll.ErrNotExist) || err == nil && rec.State != catalog.MediumLive && rec.State != catalog.MediumTrashed {
+		return r.cat.RemoveRemoteCopy(ctx, key)
+	}
+	if err != nil {
+		return err
+	}
+	interval, _ := IntervalOf(rec) // without a schedule the last interval stays, and the copy becomes overdue
+	trashed, rescheduled := rec.State == catalog.MediumTrashed, c.Scheduled && interval != 0 && interval != c.Interval
+	if _, known := st.Remotes[key.Remote]; known && !rescheduled && c.Name == rec.Name && c.Owner == rec.Owner && c.Trashed == trashed {
+		return nil
+	}
+	_, err = r.cat.UpdateRemoteCopy(ctx, rec, key.Remote, func(now *catalog.RemoteCopy) {
+		if rescheduled && now.Scheduled {
+			now.Interval = interval
+		}
+		if c.Trashed && !trashed {
+			now.Since = time.Now().UTC()
+		}
+	})
+	if errors.Is(err, atoll.ErrNotExist) {
+		return r.cat.RemoveRemoteCopy(ctx, key)
+	}
+	return err
+}
+
+// IntervalOf returns how often a medium's schedule makes a version; ErrInvalid if it has none.
+func IntervalOf(rec catalog.Medium) (time.Duration, error) {
+	rules, err := settings.ParseSchedule(settings.Of(rec).Schedule)
+	if err == nil && len(rules) == 0 {
+		err = fmt.Errorf("%q has no schedule: %w", rec.Name, atoll.ErrInvalid)
+	}
+	return settings.Interval(rules), err
+}

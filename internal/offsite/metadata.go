@@ -1,0 +1,141 @@
+package offsite
+
+import (
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/remote"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// metadataFormat is the newest format of Metadata that this program knows.
+const metadataFormat = 1
+
+// Metadata is what a copy keeps of its medium beside the pages. The store holds it as JSON, and
+// checksums and encrypts it. Fields may be added; a change that an older reader must not ignore
+// raises Format.
+type Metadata struct {
+	Format int             `json:"format"`
+	Name   string          `json:"name"`
+	Owner  string          `json:"owner,omitempty"`
+	Layout mediaset.Layout `json:"layout"`
+
+	Version     uint64 `json:"version"`
+	VersionName string `json:"versionName,omitempty"`
+	Memo        string `json:"memo,omitempty"`
+	Group       string `json:"group,omitempty"`
+	Used        int64  `json:"used,omitempty"`      // bytes of pages
+	Scheduled   bool   `json:"scheduled,omitempty"` // retention may delete the copy
+
+	// Redundancy is empty where nobody chose it, and the cluster was too small for the default.
+	Redundancy  string            `json:"redundancy,omitempty"`
+	Cache       string            `json:"cache,omitempty"`
+	Description string            `json:"description,omitempty"`
+	Quota       int64             `json:"quota,omitempty"`
+	Schedule    string            `json:"schedule,omitempty"`
+	Limits      map[string]Limit  `json:"limits,omitempty"` // by qos.Kind's names
+	Properties  map[string]string `json:"properties,omitempty"`
+}
+
+// Limit is a qos.Limit in Metadata.
+type Limit struct {
+	Rate    int64 `json:"rate"`
+	Burst   int64 `json:"burst,omitempty"`
+	Seconds int64 `json:"seconds,omitempty"`
+}
+
+func metadataOf(rec catalog.Medium, version medium.Version, layout mediaset.Layout) Metadata {
+	s := settings.Of(rec)
+	m := Metadata{
+		Format: metadataFormat, Name: rec.Name, Owner: rec.Owner, Layout: layout,
+		Version: version.Number, VersionName: version.Name, Memo: version.Memo, Group: version.Props["group"], Used: version.Used,
+		Cache: string(s.Cache), Description: s.Description, Quota: s.Quota, Schedule: s.Schedule,
+		Limits: map[string]Limit{}, Properties: settings.Properties(rec),
+	}
+	if s.Redundancy.Origin != catalog.OriginFewNodes {
+		m.Redundancy = s.Redundancy.Redundancy()
+	}
+	for kind, l := range s.Limits {
+		if l != (qos.Limit{}) {
+			m.Limits[qos.Kind(kind).String()] = Limit{l.Rate, l.Burst, int64(l.Length / time.Second)}
+		}
+	}
+	return m
+}
+
+// Settings returns those with which the medium is created again. The redundancy depends on the
+// cluster, and quota and schedule are set when the restore ends.
+func (m Metadata) Settings() settings.Settings {
+	s := settings.Settings{Cache: settings.CacheMode(m.Cache), Description: m.Description, Keyspace: m.Layout.Keyspace}
+	for name, l := range m.Limits {
+		if kind, err := qos.ParseKind(name); err == nil {
+			s.Limits[kind] = qos.Limit{Rate: l.Rate, Burst: l.Burst, Length: time.Duration(l.Seconds) * time.Second}
+		}
+	}
+	return s
+}
+
+func parseMetadata(data []byte) (Metadata, error) {
+	var m Metadata
+	err := json.Unmarshal(data, &m)
+	switch {
+	case m.Format > metadataFormat:
+		return Metadata{}, fmt.Errorf("its description has format %d, and this program knows up to %d: %w", m.Format, metadataFormat, atoll.ErrVersion)
+	case err != nil || m.Format < 1 || catalog.ValidateName(m.Name) != nil:
+		return Metadata{}, fmt.Errorf("its description cannot be read: %w", atoll.ErrCorrupt)
+	}
+	return m, nil
+}
+
+// Copy is a copy in a store, with its metadata.
+type Copy struct {
+	remote.Copy
+	Meta Metadata
+	// Unreadable is why Meta is zero.
+	Unreadable error
+}
+
+func describe(c remote.Copy) Copy {
+	meta, err := parseMetadata(c.Metadata)
+	c.Metadata = nil
+	return Copy{Copy: c, Meta: meta, Unreadable: err}
+}
+
+// Label names the copy in messages.
+func (c Copy) Label() string {
+	if c.Unreadable != nil {
+		return "copy " + c.ID
+	}
+	return fmt.Sprintf("%s@%d", c.Meta.Name, c.Meta.Version)
+}
+
+// Restorable returns why the copy cannot be restored, or nil.
+func (c Copy) Restorable() error {
+	if c.Damaged {
+		return fmt.Errorf("%s is damaged in the store: %w", c.Label(), atoll.ErrCorrupt)
+	}
+	if c.Unreadable != nil {
+		return fmt.Errorf("%s: %w", c.Label(), c.Unreadable)
+	}
+	return nil
+}
+
+func (c Copy) good() catalog.GoodCopy {
+	return catalog.GoodCopy{Version: c.Meta.Version, Time: c.Time.UTC(), Finished: c.Finished.UTC(), Bytes: c.Sent, ID: c.ID}
+}
+
+// sourceName is what a store calls a medium. The cluster is part of it, so that clusters can share
+// a store without sharing retention.
+func sourceName(cluster atoll.UUID, id atoll.MediumID) string {
+	return cluster.String() + "/" + id.String()
+}
+
+// versionName is what a store calls a version. A forced recovery can lose a version and give its
+// number out again, so the time is part of it.
+func versionName(v medium.Version) string { return fmt.Sprintf("%d/%d", v.Number, v.Time.UnixNano()) }

@@ -1,0 +1,98 @@
+package offsite
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/remote"
+)
+
+// verify checks copies. One that is damaged or gone stops counting as its medium's last good copy.
+func (r *Runner) verify(ctx context.Context, store *Store, j *job) error {
+	before := r.cat.State()
+	result, err := store.Verify(ctx, remote.VerifyOptions{Medium: j.Source, ID: j.CopyID, ReadData: j.ReadData, Progress: j.progress})
+	if err != nil && !errors.Is(err, atoll.ErrCorrupt) {
+		return err
+	}
+	j.Bytes = result.Bytes
+	var damaged []Copy
+	for _, c := range result.Copies {
+		if c.Damaged {
+			damaged = append(damaged, describe(c))
+		}
+	}
+	lost, failure := Reconcile(ctx, r.cat, before, store)
+	switch {
+	case failure != nil:
+		return failure
+	case err == nil && len(lost) == 0:
+		j.note("%d of %d copies intact", len(result.Copies), len(result.Copies))
+		return nil
+	case len(damaged) > 0:
+		err = fmt.Errorf("%d of %d copies at remote %q are damaged: %w", len(damaged), len(result.Copies), j.Remote, atoll.ErrCorrupt)
+	case err == nil:
+		err = fmt.Errorf("remote %q has lost the last copies of %d media: %w", j.Remote, len(lost), atoll.ErrCorrupt)
+	}
+	for _, c := range damaged[:min(len(damaged), maxNotes/2)] {
+		j.note("damaged: %s", c.Label())
+	}
+	for _, problem := range result.Problems {
+		j.note("%s", problem)
+	}
+	for _, name := range lost {
+		j.note("%s has lost its last good copy", name)
+	}
+	return api.WithHint(err, fmt.Sprintf("a new copy sends the lost data again: %q", "atoll remote copy "+j.Remote+" NAME"))
+}
+
+// Reconcile finds the media whose last good copy, as recorded in st, is damaged or gone. It records
+// their newest intact copies instead, and returns their names.
+func Reconcile(ctx context.Context, cat *catalog.Catalog, st *catalog.State, store *Store) (names []string, err error) {
+	list, err := store.Listing(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	intact, newest := map[string]bool{}, map[string]catalog.GoodCopy{}
+	for _, c := range list.where(func(c Copy) bool { return c.Restorable() == nil }) {
+		if intact[c.ID] = true; c.Time.After(newest[c.Medium].Time) {
+			newest[c.Medium] = c.good()
+		}
+	}
+	for key, state := range st.RemoteCopies {
+		if key.Remote != store.name || state.Last.ID == "" || intact[state.Last.ID] {
+			continue
+		}
+		lost := false
+		rec, err := cat.Medium(ctx, key.Medium)
+		if err == nil {
+			_, err = cat.UpdateRemoteCopy(ctx, rec, key.Remote, func(c *catalog.RemoteCopy) {
+				if lost = c.Last.ID == state.Last.ID; lost { // else retention has replaced it meanwhile
+					c.Last = newest[sourceName(st.Cluster.ID, key.Medium)]
+				}
+			})
+		}
+		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			return nil, err
+		}
+		if lost {
+			names = append(names, state.Name)
+		}
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+func prune(ctx context.Context, store *Store, j *job) error {
+	result, err := store.Prune(ctx, remote.PruneOptions{Progress: j.progress})
+	if err != nil {
+		return err
+	}
+	j.Bytes = result.Freed
+	j.note("%s remain in the store", atoll.FormatSize(result.Kept))
+	return nil
+}

@@ -1,0 +1,96 @@
+// The remotes, and the age of each medium's last good copy.
+import { call } from '../lib/api.js'
+import { copyCondition } from '../lib/copies.js'
+import { add, h, update } from '../lib/dom.js'
+import { bytes, duration, plural, seconds, shell } from '../lib/format.js'
+import { mediumLink } from '../lib/links.js'
+import { poller } from '../lib/poll.js'
+import { Table } from '../lib/table.js'
+import { toast } from '../lib/toast.js'
+import { button, card, command, facts, pageHead, pill, when } from '../lib/widgets.js'
+import { describeSchedule } from './medium/schedule.js'
+
+/** @typedef {import('../lib/types.js').CopyState} CopyState */
+/** @typedef {import('../lib/types.js').RemoteSummary} RemoteSummary */
+
+/**
+ * @typedef {object} Remote
+ * @property {string} name
+ * @property {'s3' | 'directory' | 'atoll'} kind
+ * @property {string} address
+ * @property {string} [keyFile]
+ * @property {string} [rate]
+ * @property {boolean} [unencrypted]
+ * @property {boolean} [readOnly]
+ */
+
+const kindNames = { s3: 'S3 store', directory: 'Directory', atoll: 'Cluster' }
+
+/**
+ * @param {Remote} remote
+ * @param {RemoteSummary} summary
+ * @returns {HTMLElement}
+ */
+function remoteCard(remote, { media = 0, overdue = 0 }) {
+  return card(h('h2', {}, remote.name), facts([
+    [kindNames[remote.kind] ?? remote.kind, remote.address],
+    ['Key', remote.unencrypted ? pill('not encrypted', 'warn') : remote.keyFile],
+    ['Access', remote.readOnly && 'read-only'],
+    ['Rate limit', remote.rate && `${bytes(remote.rate)}/s for each server`],
+    ['Copies of', [plural(media, 'medium', 'media'), overdue > 0 && [' ', pill(`${overdue} overdue`, 'bad')]]],
+  ]))
+}
+
+/** @param {CopyState} copy */
+async function copyNow({ medium, remote }) {
+  await call('RemoteService/CopyToRemote', { remote, media: [medium] })
+  toast(`Started a copy of ${medium} to ${remote}.`, shell('atoll', 'remote', 'copy', remote, medium))
+}
+
+/** @type {import('../lib/types.js').Page} */
+export async function remotesPage({ root, signal }) {
+  /** @type {Set<string>} the remotes that take copies by command */
+  let writable = new Set()
+  const table = new Table(/** @type {import('../lib/table.js').TableOptions<CopyState>} */ ({
+    noun: ['copy', 'copies'],
+    key: copy => `${copy.remote} ${copy.medium} ${copy.trashed ? copy.time : ''}`,
+    label: copy => `${copy.medium} at ${copy.remote}`,
+    searchText: copy => `${copy.medium} ${copy.remote} ${copyCondition(copy)[0]}`,
+    sort: 'Medium',
+    empty: [
+      h('h2', {}, 'No medium has a copy outside the cluster'),
+      h('p', {}, 'Versions are lost with the cluster. Define a remote in a terminal, and copy media to it:'),
+      command('atoll remote --help'),
+    ],
+    columns: [
+      {
+        title: 'Medium', class: 'name', sortBy: copy => copy.medium,
+        cell: copy => [
+          copy.trashed ? copy.medium : h('a', { href: mediumLink(copy.medium) }, copy.medium),
+          copy.error && h('div', { class: 'soft' }, copy.error),
+        ],
+      },
+      { title: 'Remote', class: 'minor', sortBy: copy => copy.remote, cell: copy => copy.remote },
+      { title: 'State', sortBy: copy => copyCondition(copy)[0], cell: copy => pill(...copyCondition(copy)) },
+      { title: 'Last copy', sortBy: copy => copy.time ? Date.parse(copy.time) : 0, cell: copy => when(copy.time) },
+      { title: 'Version', class: 'number minor', cell: copy => copy.version },
+      { title: 'Every', class: 'minor', sortBy: copy => seconds(copy.interval), cell: copy => copy.interval && duration(seconds(copy.interval)) },
+      { title: 'Keeps', class: 'minor', cell: copy => describeSchedule(copy.keep) },
+      {
+        title: 'Actions', class: 'actions minor',
+        cell: copy => writable.has(copy.remote) && !copy.trashed && button('Copy now', () => copyNow(copy).then(refresh), 'link'),
+      },
+    ],
+  }))
+  const cards = h('div', { class: 'cards', hidden: true })
+  add(root, pageHead('Remotes'), cards, card(table.element))
+  const { start, refresh } = poller(5, signal, async () => {
+    /** @type {{remotes?: Remote[], summaries?: RemoteSummary[], media?: CopyState[]}} */
+    const { remotes = [], summaries = [], media = [] } = await call('RemoteService/ListRemotes', {}, signal)
+    writable = new Set(remotes.filter(remote => remote.kind !== 'atoll' && !remote.readOnly).map(remote => remote.name))
+    cards.hidden = remotes.length === 0
+    update(cards, remotes.map((remote, i) => remoteCard(remote, summaries[i])))
+    table.setRows(media)
+  })
+  await start()
+}
