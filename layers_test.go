@@ -45,6 +45,9 @@ var layers = map[string]int{
 
 	"internal/history": 4,
 
+	"internal/remote/objstore": 2,
+	"internal/remote":          3,
+
 	"internal/medium":     5,
 	"internal/controller": 5,
 	"internal/heal":       5,
@@ -88,6 +91,7 @@ var layers = map[string]int{
 	"internal/route":          10,
 	"internal/health":         11,
 	"internal/maintenance":    11,
+	"internal/offsite":        11,
 	"internal/frontend":       11,
 	"internal/service":        12,
 	"internal/frontend/nbd":   13,
@@ -134,6 +138,8 @@ var foreign = map[string][]string{
 	"github.com/hanwen/go-fuse":     {"internal/gateway/blockdev", "internal/gateway/fuse", "bench/files"},
 	"golang.org/x/net/webdav":       {"internal/gateway/http"},
 	"github.com/lima-vm":            {"internal/diskimage"},
+	"github.com/minio":              {"internal/remote/objstore"},
+	"filippo.io/age":                {"internal/remote"},
 	"github.com/spf13/cobra":        {"internal/cli", "internal/cli/client", "internal/cli/rbd", "internal/cli/curve", "cmd/atoll"},
 }
 

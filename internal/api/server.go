@@ -56,6 +56,7 @@ type Backend interface {
 	Trash
 	Users
 	Tasks
+	Remotes
 	FileMounts
 	Insight
 	Encryption
@@ -188,6 +189,7 @@ func serveCalls(mux *http.ServeMux, o Options) {
 	mux.Handle(atollv1connect.NewTrashServiceHandler(trashService{b}, opts...))
 	mux.Handle(atollv1connect.NewUserServiceHandler(userService{b}, opts...))
 	mux.Handle(atollv1connect.NewTaskServiceHandler(taskService{b}, opts...))
+	mux.Handle(atollv1connect.NewRemoteServiceHandler(remoteService{b}, opts...))
 	mux.Handle(atollv1connect.NewMountServiceHandler(mountService{b}, opts...))
 	mux.Handle(atollv1connect.NewInsightServiceHandler(insightService{b}, opts...))
 	mux.Handle(atollv1connect.NewEncryptionServiceHandler(encryptionService{b}, opts...))

@@ -75,6 +75,9 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	if e := s.Encryption; e != nil && e.State != api.EncryptionOff {
 		a.Wrapped("encryption ", encryptionText(e))
 	}
+	for _, r := range s.Remotes {
+		a.Wrapped("remote     ", remoteLine(r))
+	}
 	for _, k := range s.Kept {
 		fmt.Fprintf(a.Out, "kept       %s\n", a.keptLine(k))
 	}
