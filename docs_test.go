@@ -39,6 +39,7 @@ var formats = []struct{ title, file string }{
 	{"NBD: memory shared with clients", "internal/gateway/nbd/shared.go"},
 	{"NBD: attachments", "internal/gateway/nbd/attachment.go"},
 	{"Servers: the history of load and capacity", "internal/history/format.go"},
+	{"Remotes: copies in an object store", "internal/remote/format.go"},
 	{"Catalog: keys and values", "internal/catalog/format.go"},
 	{"Catalog: backups", "internal/catalog/backup.go"},
 }

@@ -7,7 +7,16 @@ want=(iproute2 nftables nbdkit libnbd-bin python3-libnbd nbd-client fio qemu-uti
   qemu-system-x86 busybox-static linux-image-cloud-amd64 gcc libc6-dev curl xz-utils zstd bzip2
   git rsync sqlite3 postgresql chromium-headless-shell ceph-mon ceph-osd ceph-common redis-server redis-tools
   python3-redis nodejs node-redis litmus cadaver)
-[ -z "${ATOLL_LONG:-}" ] || want+=(rclone)
+[ -z "${ATOLL_LONG:-}" ] || want+=(rclone radosgw)
+
+# Copies are tested against a real S3 server. Garage starts in a second, but Debian does not have
+# it; without micromamba, Ceph's gateway takes its place.
+garage=${XDG_CACHE_HOME:-$HOME/.cache}/atoll/tools/garage
+if ! command -v garage >/dev/null && [ ! -x "$garage/bin/garage" ]; then
+  command -v micromamba >/dev/null &&
+    timeout 300 micromamba create -q -y -p "$garage" --override-channels -c conda-forge 'garage=2' >/dev/null ||
+    want+=(radosgw)
+fi
 
 # missing lists the packages that are not there, whole.
 missing() {

@@ -30,6 +30,7 @@ long='TestCluster|TestDiffChain|TestDemoFaults|TestDemoCorrupt|TestSwappedAddres
 long+='|TestThreeControllers|TestLostShardsAreRebuilt|TestDemoAllFull|TestBrokenConnections|TestMountsFollowFileSystem|TestFenceOutlivesRestart'
 long+='|TestGuestPowerCut|TestGuestDetectsLies|TestControllersComeAndGo|TestMountOutlivesPrimary'
 long+='|TestFieldExpiryAcrossReleases|TestKillDuringSwap|TestSwapBesideRelease'
+long+='|TestDamageToEveryObject'
 
 # all runs every package. Flags are passed on.
 all() {

@@ -23,6 +23,9 @@ type Store interface {
 	Close() error
 }
 
+// TempPrefix begins the names of what an interrupted Put may leave. Old ones can be deleted.
+const TempPrefix = "atoll-tmp/"
+
 // Object is an entry of a listing.
 type Object struct {
 	Name string

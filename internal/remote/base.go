@@ -1,0 +1,190 @@
+package remote
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/atollstore/atoll/internal/remote/objstore"
+)
+
+// A copy looks for lost objects of its base by itself while that takes a few requests: up to this
+// many packs and extents. Beyond that it relies on Verify.
+const (
+	checkedPacks   = 4000
+	checkedExtents = 8 * blockExtents
+)
+
+// survey reads the medium's references, and picks the copy's ID, its base, and what it resumes.
+func (c *copier) survey(ctx context.Context) error {
+	refs, err := c.listRefs(ctx, c.medium.under(refsPrefix))
+	if err != nil {
+		return err
+	}
+	damaged, err := c.listMarkers(ctx, c.medium.under(damagePrefix))
+	if err != nil {
+		return err
+	}
+	maps.Copy(damaged, c.found)
+	c.marked = damaged.packs(c.medium)
+	c.id = copyID{c.medium, 1, newSession()}
+	if len(refs) > 0 {
+		c.id.sequence += refs[len(refs)-1].id.sequence
+	}
+	if err := c.findBase(ctx, refs, damaged); err != nil {
+		return err
+	}
+	return c.findInterrupted(ctx, refs)
+}
+
+// findBase picks the newest copy that is of this version or of one of the bases, and has a sound index.
+func (c *copier) findBase(ctx context.Context, refs []ref, damaged markers) error {
+	newer := 0
+	for _, f := range slices.Backward(refs) {
+		if f.stage != stageCopy {
+			continue
+		}
+		rec, err := c.getRecord(ctx, f.Name)
+		if err != nil && !isDamage(err) {
+			return err
+		}
+		if err == nil && !damaged.anyRun(c.medium, rec.Runs) &&
+			(c.sameVersion(rec) || rec.Version != c.options.Version && slices.Contains(c.options.Bases, rec.Version)) {
+			c.base, c.baseNewest = storedCopy{id: f.id, record: rec}, newer == 0 && !damaged[f.id.damage()]
+			c.result.Base = rec.Version
+			break
+		}
+		if newer++; newer == candidates || len(c.options.Bases) == 0 {
+			break
+		}
+	}
+	return nil
+}
+
+func (c *copier) sameVersion(rec *record) bool {
+	return rec.Version == c.options.Version && rec.Size == c.src.Size()
+}
+
+// findInterrupted finds the unfinished copies, and takes over the sessions of those of this version.
+func (c *copier) findInterrupted(ctx context.Context, refs []ref) error {
+	for _, f := range slices.Backward(refs) {
+		if f.stage != stageBegun {
+			continue
+		}
+		if c.superseded = append(c.superseded, f.Name); len(c.superseded) > candidates {
+			continue
+		}
+		rec, err := c.getRecord(ctx, f.Name)
+		if err != nil && !isDamage(err) {
+			return err
+		}
+		if err != nil || !c.sameVersion(rec) {
+			continue
+		}
+		// Only a pack of its own shows that its writer had checked what it took over (rule 2).
+		sent := false
+		err = c.store.List(ctx, c.medium.sessionPrefix(f.id.session), "", func(objstore.Object) bool {
+			sent = true
+			return false
+		})
+		if err != nil {
+			return err
+		}
+		if !sent {
+			c.fruitless = append(c.fruitless, f.Name)
+			continue
+		}
+		c.resumed = append(c.resumed, f.Name)
+		for _, session := range rec.Sessions {
+			if !slices.Contains(c.sessions, session) && len(c.sessions) < maxSessions-1 {
+				c.sessions = append(c.sessions, session)
+			}
+		}
+	}
+	return nil
+}
+
+// checkBase puts into badPacks the packs of the base that are marked as damaged, or are seen to be lost.
+func (c *copier) checkBase(ctx context.Context) error {
+	c.badPacks = map[packID]bool{}
+	if c.base.record == nil {
+		return nil
+	}
+	var extents uint64
+	for _, of := range c.base.record.Runs {
+		extents += of.Extents
+	}
+	listed := &packBatch{}
+	if extents <= checkedExtents {
+		var err error
+		if listed, err = c.listPacks(ctx, c.medium, nil, c.checkedPacks); err != nil {
+			return err
+		}
+	}
+	if !listed.final && len(c.marked) == 0 {
+		return nil
+	}
+	err := c.readData(ctx, c.medium, c.base.record.Runs).each(func(e extent) error {
+		if c.marked[e.pack.packID] || listed.final && !listed.hasWhole(e.pack) {
+			c.badPacks[e.pack.packID] = true
+		}
+		return nil
+	})
+	if damageOf(err) != nil {
+		if there, lookErr := c.exists(ctx, c.base.id.name(stageCopy)); lookErr == nil && !there {
+			return errBaseGone
+		}
+	}
+	return err
+}
+
+// resumedPages returns what the resumed sessions have sent. Whatever their base was, those are
+// pages of this version.
+func (c *copier) resumedPages(ctx context.Context) cursor {
+	all := sliceCursor()
+	for _, session := range c.sessions {
+		all = overlay(all, c.sessionPages(ctx, session))
+	}
+	return all
+}
+
+// sessionPages reads the tables of a session's packs, which ascend with their numbers. Packs that
+// are damaged or marked so are left out, and so their pages are sent again.
+func (c *copier) sessionPages(ctx context.Context, session uint64) cursor {
+	var listed []generation
+	var after string
+	var end uint64
+	table, done := sliceCursor(), false
+	return func() (extent, error) {
+		for {
+			if e, _ := table(); e.count > 0 && e.page >= end {
+				end = e.end()
+				return e, nil
+			}
+			if len(listed) == 0 && !done {
+				err := c.store.List(ctx, c.medium.sessionPrefix(session), after, func(o objstore.Object) bool {
+					if g, ok := c.medium.parseGeneration(o); ok && g.dropped == 0 {
+						listed, after = append(listed, g), g.Name
+					}
+					return len(listed) < 250
+				})
+				if err != nil {
+					return extent{}, err
+				}
+			}
+			if done = len(listed) == 0; done {
+				return extent{}, nil
+			}
+			g := listed[0]
+			listed, table = listed[1:], sliceCursor()
+			p, err := c.openPack(ctx, c.medium, g.id, g.Name)
+			if err != nil && !isDamage(err) {
+				return extent{}, err
+			}
+			if err == nil && p.size() == g.Size && !c.marked[g.id] {
+				table = sliceCursor(p.in(packRef{g.id, uint16(p.pages), uint32(g.Size)})...)
+				c.resumedBytes += g.Size
+			}
+		}
+	}
+}

@@ -1,0 +1,61 @@
+package objstore
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// limiter spreads transfers over time. A nil limiter never waits.
+type limiter struct {
+	rate int64 // bytes a second
+
+	mu   sync.Mutex
+	paid time.Time // when all that has passed is paid for
+}
+
+// limiterSlack is how much idle time is made up for, so that late timers do not lower the rate.
+const limiterSlack = 50 * time.Millisecond
+
+func newLimiter(rate int64) *limiter {
+	if rate == 0 {
+		return nil
+	}
+	return &limiter{rate: rate}
+}
+
+// piece returns how many of n bytes to move at once: so few that no connection falls silent.
+func (l *limiter) piece(n int) int {
+	if l == nil {
+		return n
+	}
+	return int(min(int64(n), l.rate/16))
+}
+
+// wait pays for n bytes.
+func (l *limiter) wait(ctx context.Context, n int) error {
+	if l == nil {
+		return ctx.Err()
+	}
+	l.mu.Lock()
+	if earliest := time.Now().Add(-limiterSlack); l.paid.Before(earliest) {
+		l.paid = earliest
+	}
+	l.paid = l.paid.Add(time.Duration(int64(n) * int64(time.Second) / l.rate))
+	until := l.paid
+	l.mu.Unlock()
+	return pause(ctx, time.Until(until))
+}
+
+// pause waits for d, or until ctx ends.
+func pause(ctx context.Context, d time.Duration) error {
+	if d > 0 {
+		timer := time.NewTimer(d)
+		defer timer.Stop()
+		select {
+		case <-timer.C:
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err()
+}

@@ -1,0 +1,125 @@
+package objstore
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// maxListingBytes bounds one page of a listing, which has at most 1,000 entries.
+const maxListingBytes = 8 << 20
+
+var errStalled = errors.New("the store has stopped responding")
+
+// transport limits the rate of requests' and responses' bodies, and ends those that stall.
+type transport struct {
+	base    *http.Transport
+	limit   *limiter
+	timeout time.Duration
+}
+
+func newTransport(c Config) (*transport, error) {
+	base := &http.Transport{
+		TLSClientConfig:     &tls.Config{MinVersion: tls.VersionTLS12},
+		TLSHandshakeTimeout: c.Timeout,
+		MaxIdleConnsPerHost: 32,
+		IdleConnTimeout:     15 * time.Second,
+		DisableCompression:  true,
+	}
+	if len(c.CA) > 0 {
+		base.TLSClientConfig.RootCAs = x509.NewCertPool()
+		if !base.TLSClientConfig.RootCAs.AppendCertsFromPEM(c.CA) {
+			return nil, fmt.Errorf("the store's CA has no certificate in PEM: %w", atoll.ErrInvalid)
+		}
+	}
+	if c.Proxy != "" {
+		proxy, err := url.Parse(c.Proxy)
+		if err != nil || proxy.Host == "" || proxy.Scheme != "http" && proxy.Scheme != "https" {
+			return nil, fmt.Errorf("the address of a proxy is http://HOST:PORT or https://HOST:PORT: %w", atoll.ErrInvalid)
+		}
+		base.Proxy = http.ProxyURL(proxy)
+	}
+	return &transport{base: base, limit: newLimiter(c.Rate), timeout: c.Timeout}, nil
+}
+
+func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
+	ctx, cancel := context.WithCancelCause(req.Context())
+	watchdog := time.AfterFunc(t.timeout, func() { cancel(errStalled) })
+	finish := func() {
+		watchdog.Stop()
+		cancel(nil)
+	}
+	req = req.WithContext(ctx)
+	if req.Body != nil {
+		req.Body = &watchedBody{ctx: ctx, body: req.Body, transport: t, watchdog: watchdog, finish: func() {}}
+	}
+	resp, err := t.base.RoundTrip(req)
+	if err != nil {
+		if context.Cause(ctx) == errStalled {
+			err = errStalled
+		}
+		finish()
+		return nil, err
+	}
+	resp.Body = &watchedBody{ctx: ctx, body: resp.Body, transport: t, watchdog: watchdog, finish: finish}
+	if resp.StatusCode == http.StatusOK && req.URL.Query().Has("list-type") {
+		if err := checkListing(resp); err != nil {
+			return nil, err
+		}
+	}
+	return resp, nil
+}
+
+// checkListing refuses an answer that is no listing. minio-go takes any XML, such as a gateway's
+// error page, for an empty one, and what is not listed may be taken for unused.
+func checkListing(resp *http.Response) error {
+	page, err := io.ReadAll(io.LimitReader(resp.Body, maxListingBytes))
+	_ = resp.Body.Close()
+	if err != nil {
+		return err
+	}
+	if !bytes.Contains(page, []byte("ListBucketResult")) && !bytes.Contains(page, []byte("ListObjectsV2")) ||
+		!bytes.Contains(page, []byte("IsTruncated>")) {
+		return errors.New("the answer is not an S3 listing")
+	}
+	resp.Body = io.NopCloser(bytes.NewReader(page))
+	return nil
+}
+
+// watchedBody paces a body, and restarts the watchdog whenever it moves.
+type watchedBody struct {
+	ctx       context.Context
+	body      io.ReadCloser
+	transport *transport
+	watchdog  *time.Timer
+	finish    func()
+}
+
+func (b *watchedBody) Read(p []byte) (int, error) {
+	n, err := b.body.Read(p[:b.transport.limit.piece(len(p))])
+	if n > 0 {
+		b.watchdog.Stop()
+		if err := b.transport.limit.wait(b.ctx, n); err != nil {
+			return n, context.Cause(b.ctx)
+		}
+		b.watchdog.Reset(b.transport.timeout)
+	}
+	if err != nil && context.Cause(b.ctx) == errStalled {
+		err = errStalled
+	}
+	return n, err
+}
+
+func (b *watchedBody) Close() error {
+	defer b.finish()
+	return b.body.Close()
+}

@@ -1,0 +1,102 @@
+package remote
+
+import (
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"sync"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/remote/objstore"
+	"github.com/atollstore/atoll/internal/remote/s3test"
+)
+
+func TestDirectory(t *testing.T) {
+	lifeCycle(t, objstore.Config{Address: t.TempDir() + "/copies"})
+}
+
+// Real servers, behind a proxy that disturbs a third of the requests and lists three objects at a time.
+func TestS3(t *testing.T) {
+	kinds := s3test.Installed()
+	if len(kinds) == 0 {
+		t.Skip("no S3 server is installed; run make packages")
+	}
+	if os.Getenv("ATOLL_LONG") == "" {
+		kinds = kinds[:1]
+	}
+	for _, kind := range kinds {
+		t.Run(string(kind), func(t *testing.T) {
+			server := s3test.StartKind(t, kind)
+			t.Run("objects", func(t *testing.T) {
+				c := server.Config(t)
+				c.Region = ""
+				s3test.CheckStore(t, must(objstore.Open(c))(t))
+			})
+			t.Run("refusals", func(t *testing.T) { s3test.CheckRefusals(t, server) })
+			t.Run("faults", func(t *testing.T) {
+				proxy := s3test.NewProxy(t, server)
+				proxy.SetPageSize(3)
+				proxy.SetFaults(s3test.Flaky(1))
+				if lifeCycle(t, proxy.Config(t)); proxy.Injected.Load() == 0 {
+					t.Error("no fault was injected")
+				}
+			})
+			t.Run("flipped bits", func(t *testing.T) {
+				proxy, v := s3test.NewProxy(t, server), firstVersion(100)
+				r := create(t, must(objstore.Open(proxy.Config(t)))(t), testKey(t))
+				defer r.store.Close()
+				id := copyOf(t, r, v).ID
+				var seen sync.Map
+				proxy.SetFaults(func(req *http.Request) s3test.Fault {
+					if _, again := seen.LoadOrStore(req.URL.Path, true); again {
+						return s3test.None
+					}
+					return s3test.FlipResponse
+				})
+				check(t, restores(r, id, v))
+			})
+		})
+	}
+}
+
+// lifeCycle copies versions while others prune, and restores them knowing only the address and the key.
+func lifeCycle(t *testing.T, c objstore.Config) {
+	ctx, random := t.Context(), rand.New(rand.NewPCG(5, 4))
+	store := must(objstore.Open(c))(t)
+	defer store.Close()
+	r, v := create(t, store, testKey(t)), firstVersion(80)
+	r.packPages = 16
+	for range 4 {
+		var prune sync.WaitGroup
+		prune.Go(func() {
+			if _, err := r.Prune(ctx, PruneOptions{}); err != nil {
+				t.Error(err)
+			}
+		})
+		_, err := r.Copy(ctx, v, v.options())
+		prune.Wait()
+		check(t, err)
+		must(r.Retain(ctx, testMedium, 2))(t)
+		v = v.mutate(random).next(func(v *version) { v.write(random.Uint64N(40), 28) })
+	}
+	must(r.Prune(ctx, PruneOptions{}))(t)
+
+	elsewhere := must(objstore.Open(c))(t)
+	defer elsewhere.Close()
+	r = must(Open(ctx, elsewhere, Options{Key: testKey(t)}))(t)
+	check(t, allRestore(r, v.history))
+	copies := must(r.Verify(ctx, VerifyOptions{ReadData: true}))(t).Copies
+	if len(copies) != 2 {
+		t.Fatalf("copies: %+v", copies)
+	}
+	for _, c := range copies {
+		check(t, r.Forget(ctx, c.ID))
+	}
+	must(r.Prune(ctx, PruneOptions{}))(t)
+	check(t, store.List(ctx, "", "", func(o objstore.Object) bool {
+		if o.Name != storeMarker {
+			t.Errorf("%s is left", o.Name)
+		}
+		return true
+	}))
+}

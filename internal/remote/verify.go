@@ -1,0 +1,207 @@
+package remote
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+const maxProblems = 100
+
+// Verify checks copies. If any is damaged it returns the result and ErrCorrupt, and notes the
+// damage in the store, so that the next Copy sends those data again. Notes on objects that it finds
+// sound again are removed.
+func (r *Remote) Verify(ctx context.Context, o VerifyOptions) (VerifyResult, error) {
+	var copies []storedCopy
+	var err error
+	if o.ID == "" {
+		copies, err = r.loadCopies(ctx, r.scope(refsPrefix, o.Medium))
+	} else {
+		copies = make([]storedCopy, 1)
+		if copies[0], err = r.loadCopy(ctx, o.ID); errors.Is(err, atoll.ErrCorrupt) {
+			err = nil
+		}
+	}
+	v := &verifier{Remote: r, options: o, progress: &meter{report: o.Progress}}
+	for err == nil && len(copies) > 0 {
+		n := 1
+		for n < len(copies) && copies[n].id.medium == copies[0].id.medium {
+			n++
+		}
+		err = v.verifyMedium(ctx, copies[0].id.medium, copies[:n])
+		copies = copies[n:]
+	}
+	if err != nil {
+		return VerifyResult{}, fmt.Errorf("verify copies: %w", err)
+	}
+	if v.damagedCopies == 0 {
+		return v.result, nil
+	}
+	err = fmt.Errorf("%d of %d copies are damaged (%s): %w", v.damagedCopies, len(v.result.Copies), v.result.Problems[0], atoll.ErrCorrupt)
+	if v.markErr != nil {
+		err = fmt.Errorf("%w; that could not be noted in the store, so new copies may be damaged too: %v", err, v.markErr)
+	}
+	return v.result, err
+}
+
+type verifier struct {
+	*Remote
+	options       VerifyOptions
+	progress      *meter
+	result        VerifyResult
+	damagedCopies int
+	markErr       error
+
+	// Of the medium that is being checked:
+	medium   mediumDir
+	noted    markers
+	reported markers
+	mu       sync.Mutex // for the next two, while packs are checked
+	badPacks map[packID]*damageError
+	sound    []string // noted, but found sound
+}
+
+func (v *verifier) verifyMedium(ctx context.Context, m mediumDir, copies []storedCopy) (err error) {
+	v.medium, v.reported, v.badPacks, v.sound = m, markers{}, map[packID]*damageError{}, nil
+	if v.noted, err = v.listMarkers(ctx, m.under(damagePrefix)); err != nil {
+		return err
+	}
+	badIndex := map[copyID]bool{}
+	err = v.eachPackBatch(ctx, m, func(b *packBatch) error {
+		needed := usage{}
+		for _, c := range copies {
+			if c.record == nil {
+				continue
+			}
+			if err := needed.addIndex(v.readData(ctx, m, c.record.Runs), b); damageOf(err) != nil {
+				badIndex[c.id] = true
+			} else if err != nil {
+				return err
+			}
+		}
+		return v.checkPacks(ctx, b, needed.sorted())
+	})
+	if err != nil {
+		return err
+	}
+	for _, c := range copies {
+		var problems []*damageError
+		if c.record == nil {
+			problems = append(problems, &damageError{c.err, c.id.damage()})
+		} else if badIndex[c.id] || len(v.badPacks) > 0 {
+			if problems, err = v.problemsOf(ctx, c); err != nil {
+				return err
+			}
+		}
+		if err := v.conclude(ctx, c, problems, badIndex[c.id]); err != nil {
+			return err
+		}
+	}
+	_ = forEach(ctx, smallRequests, v.sound, v.store.Delete) // a note that stays only makes a copy send more
+	return nil
+}
+
+// checkPacks adds to badPacks.
+func (v *verifier) checkPacks(ctx context.Context, b *packBatch, packs []*packUse) error {
+	sizes := make([]int64, len(packs))
+	for i, use := range packs {
+		sizes[i] = int64(use.pack.size)
+		if listed := b.packs[use.pack.packID]; len(listed) > 0 {
+			sizes[i] = listed[len(listed)-1].Size
+		}
+		v.result.Objects++
+		v.result.Bytes += sizes[i]
+		v.progress.add(Progress{Total: sizes[i]})
+	}
+	return inParallel(ctx, v.workers, len(packs), func(ctx context.Context, reader *packReader, i int) error {
+		reader.remote, reader.medium, reader.progress = v.Remote, v.medium, v.progress
+		defer v.progress.add(Progress{Done: sizes[i]})
+		use := packs[i]
+		marker := v.medium.packDamage(use.pack.packID)
+		// What looks wrong is read in any case: a prune may have replaced it, or someone put it back.
+		if !v.options.ReadData && b.hasWhole(use.pack) && !v.noted[marker] {
+			return nil
+		}
+		err := reader.read(ctx, use.pack.packID, use.slots, func([]piece) error { return nil })
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		if d := damageOf(err); d != nil {
+			v.badPacks[use.pack.packID] = d
+			return nil
+		}
+		if err == nil && v.noted[marker] && v.options.ID == "" { // other copies may need other pages of it
+			v.sound = append(v.sound, marker)
+		}
+		return err
+	})
+}
+
+// problemsOf returns the damaged objects that a copy needs.
+func (v *verifier) problemsOf(ctx context.Context, c storedCopy) ([]*damageError, error) {
+	found := map[packID]bool{}
+	err := v.readData(ctx, v.medium, c.record.Runs).each(func(e extent) error {
+		if v.badPacks[e.pack.packID] != nil {
+			found[e.pack.packID] = true
+		}
+		return nil
+	})
+	var problems []*damageError
+	if d := damageOf(err); d != nil {
+		problems, err = append(problems, d), nil
+	}
+	for _, id := range slices.SortedFunc(maps.Keys(found), packID.compare) {
+		problems = append(problems, v.badPacks[id])
+	}
+	return problems, err
+}
+
+// conclude adds a copy to the result, and notes its problems in the store.
+func (v *verifier) conclude(ctx context.Context, c storedCopy, problems []*damageError, badIndex bool) error {
+	described := c.describe(nil)
+	if len(problems) == 0 {
+		if badIndex { // so some of its packs were not checked
+			return fmt.Errorf("the index of copy %v is readable only at times: %w", c.id, atoll.ErrUnavailable)
+		}
+		names := []string{c.id.damage()}
+		for _, of := range c.record.Runs {
+			names = append(names, v.medium.runDamage(of.runID))
+		}
+		for _, name := range names {
+			if v.noted[name] {
+				v.sound = append(v.sound, name)
+				delete(v.noted, name)
+			}
+		}
+		v.result.Copies = append(v.result.Copies, described)
+		return nil
+	}
+	there, err := v.exists(ctx, c.id.name(stageCopy))
+	if err == nil && !there && v.options.ID != "" {
+		err = fmt.Errorf("copy %v was removed meanwhile: %w", c.id, atoll.ErrNotExist)
+	}
+	if !there { // its objects were rightly pruned
+		return err
+	}
+	described.Damaged = true
+	v.result.Copies = append(v.result.Copies, described)
+	v.damagedCopies++
+	var names []string
+	for _, d := range problems {
+		if !v.reported[d.marker] {
+			v.reported[d.marker] = true
+			names = append(names, d.marker)
+			if len(v.result.Problems) < maxProblems {
+				v.result.Problems = append(v.result.Problems, d.Error())
+			}
+		}
+	}
+	if v.markErr == nil {
+		v.markErr = forEach(ctx, smallRequests, append(names, c.id.damage()), v.mark)
+	}
+	return nil
+}
