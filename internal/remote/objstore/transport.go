@@ -71,6 +71,10 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	resp.Body = &watchedBody{ctx: ctx, body: resp.Body, transport: t, watchdog: watchdog, finish: finish}
+	if resp.StatusCode == http.StatusOK && req.Method == http.MethodDelete && resp.ContentLength != 0 {
+		_ = resp.Body.Close()
+		return nil, errors.New("the answer is not from an S3 server") // minio-go takes a web page for success
+	}
 	if resp.StatusCode == http.StatusOK && req.URL.Query().Has("list-type") {
 		if err := checkListing(resp); err != nil {
 			return nil, err
