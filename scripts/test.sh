@@ -31,6 +31,7 @@ long+='|TestThreeControllers|TestLostShardsAreRebuilt|TestDemoAllFull|TestBroken
 long+='|TestGuestPowerCut|TestGuestDetectsLies|TestControllersComeAndGo|TestMountOutlivesPrimary'
 long+='|TestPeers|TestFieldExpiryAcrossReleases|TestKillDuringSwap|TestSwapBesideRelease'
 long+='|TestEncryptedDisksTellNothing|TestEncryptionLifeCycle'
+long+='|TestDamageToEveryObject'
 
 # all runs every package. Flags are passed on.
 all() {
