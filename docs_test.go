@@ -35,6 +35,7 @@ var formats = []struct{ title, file string }{
 	{"MiMei: references", "internal/gateway/mimei/refs.go"},
 	{"MiMei: media in the trash", "internal/gateway/mimei/trash.go"},
 	{"MiMei: exports of media", "internal/gateway/mimei/stream.go"},
+	{"Mirrors: between two clusters", "internal/mirror/source.go"},
 	{"Wire: frames between members", "internal/wire/format.go"},
 	{"NBD: memory shared with clients", "internal/gateway/nbd/shared.go"},
 	{"NBD: attachments", "internal/gateway/nbd/attachment.go"},

@@ -90,6 +90,7 @@ var layers = map[string]int{
 	"internal/health":         11,
 	"internal/maintenance":    11,
 	"internal/frontend":       11,
+	"internal/mirror":         11,
 	"internal/service":        12,
 	"internal/frontend/nbd":   13,
 	"internal/frontend/redis": 13,

@@ -31,6 +31,7 @@ const closeTimeout = 30 * time.Second
 type Volume struct {
 	c        *Client
 	name     string
+	export   string // what a new connection opens
 	size     int64
 	readOnly bool
 	dialing  chan struct{} // holds a value while somebody connects
@@ -48,6 +49,8 @@ type Volume struct {
 // link is the connection of a volume to the server that has it.
 type link struct {
 	pool *nbd.Pool // nil while there is none
+	// export is what it opened: for a mirror, its version of that moment.
+	export string
 	// epoch counts the servers that have had the volume; 0 is unknown. safe tells
 	// that a write is durable when it returns.
 	epoch uint64
@@ -66,7 +69,7 @@ func (c *Client) Open(ctx context.Context, name string) (*Volume, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open volume %s: %w", name, err)
 	}
-	v := &Volume{c: c, name: name, size: l.pool.Size(), readOnly: l.pool.Features().ReadOnly, dialing: make(chan struct{}, 1)}
+	v := &Volume{c: c, name: name, export: l.export, size: l.pool.Size(), readOnly: l.pool.Features().ReadOnly, dialing: make(chan struct{}, 1)}
 	v.mu.link = l
 	return v, nil
 }
@@ -78,6 +81,10 @@ func (c *Client) connect(ctx context.Context, name string) (l link, err error) {
 	if err != nil {
 		return l, err
 	}
+	if n := resp.Msg.MirrorVersion; n != 0 && !version {
+		name = fmt.Sprint(base, "@", n)
+	}
+	l.export = name
 	l.epoch, l.safe = resp.Msg.Epoch, resp.Msg.Cache == "writethrough"
 	err = fmt.Errorf("the server has no address that can be reached from here: %w", ErrUnavailable)
 	for _, u := range resp.Msg.Urls {
@@ -320,7 +327,7 @@ func (v *Volume) connection(ctx context.Context) (link, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, v.c.o.RetryFor)
 	defer cancel()
-	l, err := v.c.connect(ctx, v.name)
+	l, err := v.c.connect(ctx, v.export)
 	if err != nil {
 		return link{}, err
 	}

@@ -31,6 +31,7 @@ type Client struct {
 	Versions atollv1connect.VersionServiceClient
 	Names    atollv1connect.NamespaceServiceClient
 	Trash    atollv1connect.TrashServiceClient
+	Mirrors  atollv1connect.MirrorServiceClient
 	Users    atollv1connect.UserServiceClient
 	Tasks    atollv1connect.TaskServiceClient
 	Mounts   atollv1connect.MountServiceClient
@@ -116,6 +117,7 @@ func NewClient(addr string, cred Credential, tlsConf *tls.Config) (*Client, erro
 		Versions: atollv1connect.NewVersionServiceClient(hc, base, opts...),
 		Names:    atollv1connect.NewNamespaceServiceClient(hc, base, opts...),
 		Trash:    atollv1connect.NewTrashServiceClient(hc, base, opts...),
+		Mirrors:  newMirrorClient(hc, base, clientInterceptor{cred, c}),
 		Users:    atollv1connect.NewUserServiceClient(hc, base, opts...),
 		Tasks:    atollv1connect.NewTaskServiceClient(hc, base, opts...),
 		Mounts:   atollv1connect.NewMountServiceClient(hc, base, opts...),

@@ -51,6 +51,7 @@ type Backend interface {
 	Versions
 	Names
 	Trash
+	Mirrors
 	Users
 	Tasks
 	FileMounts
@@ -182,6 +183,7 @@ func serveCalls(mux *http.ServeMux, o Options) {
 	mux.Handle(atollv1connect.NewVersionServiceHandler(versionService{b}, opts...))
 	mux.Handle(atollv1connect.NewNamespaceServiceHandler(nameService{b}, opts...))
 	mux.Handle(atollv1connect.NewTrashServiceHandler(trashService{b}, opts...))
+	serveMirrors(mux, b, opts)
 	mux.Handle(atollv1connect.NewUserServiceHandler(userService{b}, opts...))
 	mux.Handle(atollv1connect.NewTaskServiceHandler(taskService{b}, opts...))
 	mux.Handle(atollv1connect.NewMountServiceHandler(mountService{b}, opts...))
@@ -267,6 +269,8 @@ func limitOf(procedure string) time.Duration {
 	case atollv1connect.VolumeServiceCheckVolumeProcedure, atollv1connect.VersionServiceDiffProcedure,
 		atollv1connect.VersionServiceListVersionsProcedure, atollv1connect.MemberServiceListEventsProcedure:
 		return longCall
+	case atollv1connect.MirrorServiceSyncMirrorProcedure, atollv1connect.MirrorServicePromoteMirrorProcedure, atollv1connect.MirrorServiceResyncMirrorProcedure:
+		return longCall
 	}
 	return otherCall
 }
@@ -310,7 +314,7 @@ func NotedKind(ctx context.Context, name string) string {
 }
 
 // looks are the first words of calls that change nothing that is worth a note.
-var looks = []string{"get", "list", "count", "diagnose", "check", "diff", "keep", "authenticate", "join", "parse"}
+var looks = []string{"get", "list", "count", "diagnose", "check", "diff", "keep", "authenticate", "join", "parse", "exchange"}
 
 // inWords turns "/atoll.v1.VolumeService/DeleteVolume" into "delete volume", and
 // tells whether the call changes something.

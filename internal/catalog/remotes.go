@@ -193,11 +193,15 @@ func changeRecord[T any](ctx context.Context, c *Catalog, key string, needs []st
 
 // cloneRemotes copies the maps of remotes that the events are going to change.
 func (v *view) cloneRemotes(events []KeyEvent) {
-	var remotes, copies, jobs bool
+	var remotes, copies, jobs, mirrors bool
 	for _, ev := range events {
 		remotes = remotes || strings.HasPrefix(ev.Key, remotePrefix)
 		copies = copies || strings.HasPrefix(ev.Key, remoteCopyPrefix)
 		jobs = jobs || strings.HasPrefix(ev.Key, remoteJobPrefix)
+		mirrors = mirrors || strings.HasPrefix(ev.Key, mirrorPrefix)
+	}
+	if mirrors {
+		v.Mirrors = maps.Clone(v.Mirrors)
 	}
 	if remotes {
 		v.Remotes = maps.Clone(v.Remotes)
@@ -215,6 +219,9 @@ func (v *view) setRemote(kv KeyValue) error {
 	if name, is := strings.CutPrefix(kv.Key, remotePrefix); is {
 		return enterRecord(&v.Remotes, name, kv)
 	}
+	if name, is := strings.CutPrefix(kv.Key, mirrorPrefix); is {
+		return enterRecord(&v.Mirrors, name, kv)
+	}
 	if id, is := strings.CutPrefix(kv.Key, remoteJobPrefix); is {
 		return enterRecord(&v.RemoteJobs, id, kv)
 	}
@@ -228,6 +235,8 @@ func (v *view) setRemote(kv KeyValue) error {
 func (v *view) unsetRemote(key string) {
 	if name, is := strings.CutPrefix(key, remotePrefix); is {
 		delete(v.Remotes, name)
+	} else if name, is := strings.CutPrefix(key, mirrorPrefix); is {
+		delete(v.Mirrors, name)
 	} else if id, is := strings.CutPrefix(key, remoteJobPrefix); is {
 		delete(v.RemoteJobs, id)
 	} else if k, is := parseRemoteCopyKey(key); is {

@@ -32,6 +32,7 @@ type State struct {
 	Remotes      map[string]Remote            // by name
 	RemoteCopies map[RemoteCopyKey]RemoteCopy // how current each medium's copies are
 	RemoteJobs   map[string]RemoteJob         // by ID
+	Mirrors      map[string]Mirror            // by name
 }
 
 // view is a State together with the channel that closes when it is replaced.

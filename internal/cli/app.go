@@ -48,6 +48,7 @@ both server and client. Start with "atoll demo", or run "atoll server" and then
 	root.AddCommand(app.controllerCommand(), app.topCommand(), app.eventsCommand(), app.supportCommand())
 	root.AddCommand(app.copyCommand(), app.consoleCommand(), app.moveCommand())
 	root.AddCommand(app.verifyCommand())
+	root.AddCommand(app.mirrorCommand())
 	root.AddCommand(app.treeCommands()...)
 	root.AddCommand(app.mediaCommands()...)
 	root.AddCommand(app.mountCommands()...)

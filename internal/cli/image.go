@@ -193,7 +193,11 @@ func (m *Image) Open(ctx context.Context, version string) (transfer.State, error
 		return nil, err
 	}
 	s := &state{c: m.C, name: m.Name}
-	if version == "" {
+	if version == "" && vol.Mirror != "" {
+		if s.v, err = m.mirrorVersion(ctx, vol); err != nil {
+			return nil, err
+		}
+	} else if version == "" {
 		if s.v, err = m.freeze(ctx); err != nil {
 			return nil, err
 		}

@@ -181,6 +181,7 @@ func (a *App) printVolume(v *atollv1.Volume) {
 	a.lineIf("versions", versionsLine(v))
 	a.lineIf("parent", v.Parent)
 	a.lineIf("schedule", v.Schedule)
+	a.lineIf("mirror", mirrorText(v))
 	if v.QuotaBytes > 0 {
 		a.line("quota", "%s", a.quotaLine(v.QuotaBytes, v.GetLiveBytes()))
 	}

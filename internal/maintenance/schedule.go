@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
@@ -111,7 +112,7 @@ func (w *Worker) runSchedule(ctx context.Context, s catalog.Schedule, now time.T
 	if errors.Is(err, atoll.ErrNotExist) || err == nil && m.State != catalog.MediumLive && m.State != catalog.MediumTrashed {
 		return w.cat.SetSchedule(ctx, s.Medium, "")
 	}
-	if err != nil || m.State == catalog.MediumTrashed {
+	if err != nil || m.State == catalog.MediumTrashed || mediaset.Receiving(m) {
 		return err
 	}
 	if s, err = w.cat.NoteSchedule(ctx, s, nil, now.Add(retrySchedule)); err != nil {

@@ -119,6 +119,11 @@ func (v *Set) Stat(ctx context.Context, name string) (nbd.Info, error) {
 	if version != "" {
 		return v.statVersion(ctx, r, version)
 	}
+	if Mirrored(r) {
+		info, err := AtMirrorVersion(ctx, v, r, func(number uint64) (nbd.Info, error) { return v.statVersion(ctx, r, fmt.Sprint(number)) })
+		info.Changing = true
+		return info, err
+	}
 	return nbd.Info{Name: name, Description: Describe(r, 0), Size: r.Size}, nil
 }
 

@@ -319,6 +319,9 @@ type Stay struct {
 // empty. An import does not keep it out.
 func (v *Set) VisitRecord(ctx context.Context, rec catalog.Medium, version string) (*Stay, error) {
 	name, kind := rec.Name, rec.Kind
+	if version == "" && Mirrored(rec) {
+		return v.visitMirror(ctx, rec)
+	}
 	if version != "" {
 		name += "@" + version
 		dev, _, err := v.OpenVersion(ctx, rec, version)

@@ -65,11 +65,8 @@ func (v *Set) ReadPages(ctx context.Context, id atoll.MediumID, spec medium.Vers
 	if err != nil {
 		return nil, err
 	}
-	rec, version := r.view.Info(), r.view.Version()
-	r.layout = Layout{Kind: rec.Kind, Size: version.Size, Level: v.cat.State().Cluster.Level, ImageSize: version.Props[propImageSize]}
-	if rec.Kind == catalog.KindDB {
-		r.layout.Keyspace = settings.Of(rec).Keyspace
-	}
+	r.layout = v.LayoutOf(r.view.Info())
+	r.layout.Size, r.layout.ImageSize = r.Version().Size, r.Version().Props[propImageSize]
 	return r, nil
 }
 

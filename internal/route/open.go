@@ -81,7 +81,8 @@ type Local struct {
 
 // Open is how gateways reach a medium. It authenticates the client, finds the medium, checks
 // the client's permission, and then returns either the medium, opened here, or its primary.
-// Versions are always opened here.
+// Versions are always opened here, and so is a mirrored medium: as its current version, whatever
+// the action. Its Local has no Handle.
 //
 // Nothing is opened, and no other server is asked, for a client that is refused. Permissions
 // that are withdrawn later do not close what was opened.
@@ -102,7 +103,7 @@ func (rt *Router) findAndOpen(ctx context.Context, r Request) (*Local, *Remote, 
 	if rt.afterLookup != nil {
 		rt.afterLookup()
 	}
-	if _, version, _ := mediaset.SplitName(r.Name); version != "" || r.Placement == OnlyHere {
+	if _, version, _ := mediaset.SplitName(r.Name); version != "" || r.Placement == OnlyHere || mediaset.Mirrored(rec) {
 		local, err := rt.openHere(ctx, rec, r)
 		return local, nil, err
 	}
@@ -178,6 +179,13 @@ func (rt *Router) openHere(ctx context.Context, rec catalog.Medium, r Request) (
 	if rec.Kind == catalog.KindVolume {
 		return rt.openVolume(ctx, rec, version, importID)
 	}
+	if r.Follows && version == "" && mediaset.Mirrored(rec) {
+		stay, err := rt.volumes.FollowMirror(ctx, rec)
+		if err != nil {
+			return nil, err
+		}
+		return &Local{Stay: *stay}, nil
+	}
 	stay, err := rt.volumes.VisitRecord(ctx, rec, version)
 	if err == nil && r.ID == 0 {
 		err = rt.volumes.LeaveIfRenamed(ctx, stay)
@@ -200,6 +208,15 @@ func (rt *Router) openHere(ctx context.Context, rec catalog.Medium, r Request) (
 }
 
 func (rt *Router) openVolume(ctx context.Context, rec catalog.Medium, version, importID string) (_ *Local, err error) {
+	if version == "" && importID == "" && mediaset.Mirrored(rec) {
+		return mediaset.AtMirrorVersion(ctx, rt.volumes, rec, func(number uint64) (*Local, error) {
+			local, err := rt.openVolume(ctx, rec, fmt.Sprint(number), "")
+			if err == nil {
+				local.Info.Changing = true
+			}
+			return local, err
+		})
+	}
 	local := &Local{Stay: mediaset.Stay{Rec: rec}}
 	if version != "" {
 		local.Device, local.Info, err = rt.volumes.OpenVersion(ctx, rec, version)

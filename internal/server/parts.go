@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/maintenance"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/mirror"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/service"
 )
@@ -24,6 +25,7 @@ type control struct {
 	*health.Monitor
 	*auth.Service
 	api.FileMounts
+	api.Mirrors
 }
 
 var _ api.Backend = (*control)(nil)
@@ -64,6 +66,10 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.frontends = s.newFrontends()
 	s.newControl()
 	s.onStop(s.control.Backend.Close)
+	mirrors := mirror.New(mirror.Options{
+		Catalog: s.cat, Media: s.volumes, Router: s.router, Control: s.control.Backend, Memory: s.memory, Session: s.session, Leads: s.leads, Log: s.log,
+	})
+	s.control.Mirrors = mirrors
 	if s.opts.offline {
 		return nil
 	}
@@ -73,6 +79,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 		RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, Demo: s.opts.Demo,
 	})
 	s.wg.Go(func() { s.worker.Run(bg) })
+	s.wg.Go(func() { mirrors.Run(bg) })
 	s.wg.Go(func() { s.volumes.Weigh(bg, s.opts.weighEvery) })
 	return nil
 }

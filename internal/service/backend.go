@@ -309,6 +309,9 @@ func (b *Backend) getVolumeHere(ctx context.Context, rec catalog.Medium, r *atol
 		defer b.volumes.Put(o)
 	}
 	v := b.describe(rec)
+	if v.Mirror != "" { // clients open it, so it must not lag
+		v.MirrorVersion, _ = b.volumes.MirrorVersion(ctx, rec)
+	}
 	if rec.Parent != nil {
 		v.Parent, v.KeptBytes = b.parentName(ctx, *rec.Parent), b.keptFor(ctx, rec)
 	}
@@ -377,6 +380,7 @@ func (b *Backend) describeAt(g glance, r catalog.Medium) *atollv1.Volume {
 		v.Parent = fmt.Sprintf("%v@%d", r.Parent.Medium, r.Parent.Version)
 	}
 	v.Attachments = attachmentMessages(mediaset.Attachments(r), g.open[r.ID])
+	b.addMirror(v, r)
 	if r.Trash != nil {
 		v.Expires = timestamppb.New(r.Trash.Expires)
 	}

@@ -37,7 +37,7 @@ func (b *Backend) cloneVersionHere(ctx context.Context, rec catalog.Medium, r *a
 		return nil, err
 	}
 	var made catalog.Medium
-	err = b.use(ctx, rec, func(o *mediaset.Handle) (err error) {
+	err = b.useState(ctx, rec, spec, func(o *mediaset.Handle, spec medium.VersionSpec) (err error) {
 		defer b.volumes.Timed(rec.Kind, "clone")()
 		made, err = b.clone(ctx, o, rec, spec, r)
 		return err

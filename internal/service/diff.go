@@ -50,7 +50,7 @@ func (b *Backend) Diff(ctx context.Context, r *atollv1.DiffRequest, send func(*a
 	if r.Keys {
 		return b.diffKeys(ctx, name, r, send)
 	}
-	return b.use(ctx, rec, func(o *mediaset.Handle) error { return diff(ctx, o, from, to, r, send) })
+	return b.useState(ctx, rec, to, func(o *mediaset.Handle, to medium.VersionSpec) error { return diff(ctx, o, from, to, r, send) })
 }
 
 // diffKeys sends which keys differ between two states of a database.

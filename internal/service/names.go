@@ -189,6 +189,9 @@ func (b *Backend) freeTarget(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+	if err := b.refuseInMirror(rec); err != nil {
+		return err
+	}
 	if c, err := b.router.OwnerOf(ctx, rec.ID); err != nil {
 		return err
 	} else if c != nil {
@@ -234,6 +237,9 @@ func (b *Backend) SetProperties(ctx context.Context, r *atollv1.SetPropertiesReq
 		return nil, err
 	}
 	m, err := b.update(ctx, rec.ID, func(m *catalog.Medium) error {
+		if mediaset.Mirrored(*m) {
+			return mediaset.RefuseReceiving(*m)
+		}
 		if r.Properties[settings.KeyspaceProperty] != "" {
 			lookup := func(id atoll.MediumID) (catalog.Medium, error) { return b.cat.Medium(ctx, id) }
 			if err := settings.RepairKeyspace(m, lookup); err != nil {

@@ -68,6 +68,9 @@ func (b *Backend) unused(ctx context.Context, rec catalog.Medium) error {
 
 // discard moves a volume that this server may deal with to the trash.
 func (b *Backend) discard(ctx context.Context, rec catalog.Medium, note catalog.Trash) (catalog.Medium, error) {
+	if err := b.refuseInMirror(rec); err != nil {
+		return rec, err
+	}
 	note.Bytes = b.describe(rec).GetLogBytes()
 	for range maxTries {
 		if err := b.unused(ctx, rec); err != nil {
@@ -109,7 +112,7 @@ func (b *Backend) moveToTrashHere(ctx context.Context, rec catalog.Medium, r *at
 func (b *Backend) deleteVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error) {
 	out := &atollv1.DeleteVolumeResponse{Bytes: b.describe(rec).GetLogBytes()}
 	if r.DryRun {
-		if err := mediaset.RequireDetached(rec); err != nil {
+		if err := cmp.Or(b.refuseInMirror(rec), mediaset.RequireDetached(rec)); err != nil {
 			return nil, err
 		}
 		if n := b.volumes.CountClients(ctx, rec.Name); n > 0 {

@@ -183,7 +183,7 @@ func (b *Backend) createVersions(ctx context.Context, recs []catalog.Medium, r *
 			return nil, err
 		}
 		opts[i] = volume.BackupOptions{Name: r.Name, Memo: r.Memo, Protected: r.Protected, Props: versionProps(rec, props)}
-		if r.Properties[mediaset.PropTemporary] != "" {
+		if r.Properties[mediaset.PropTemporary] != "" || r.Properties[mediaset.PropMirrorSnapshot] != "" {
 			opts[i].Flags = medium.FlagInternal
 		}
 	}
@@ -281,7 +281,7 @@ func (b *Backend) updateVersionHere(ctx context.Context, rec catalog.Medium, r *
 		return nil, err
 	}
 	var out *atollv1.Version
-	err = b.use(ctx, rec, func(o *mediaset.Handle) error {
+	err = b.useVersions(ctx, rec, func(o *mediaset.Handle) error {
 		if err := o.Volume.Settled(ctx); err != nil {
 			return err
 		}
@@ -362,7 +362,7 @@ func (b *Backend) deleteVersionHere(ctx context.Context, rec catalog.Medium, r *
 		return nil, err
 	}
 	out := &atollv1.DeleteVersionResponse{}
-	err = b.use(ctx, rec, func(o *mediaset.Handle) error {
+	err = b.useVersions(ctx, rec, func(o *mediaset.Handle) error {
 		list := mediaset.Visible(o.State())
 		if !r.All {
 			v, err := resolveToChange(o, spec)

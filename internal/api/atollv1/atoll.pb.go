@@ -3955,15 +3955,17 @@ type Volume struct {
 	Limits           *Limits                `protobuf:"bytes,24,opt,name=limits,proto3" json:"limits,omitempty"`
 	Schedule         string                 `protobuf:"bytes,25,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	ReclaimableBytes *int64                 `protobuf:"varint,26,opt,name=reclaimable_bytes,json=reclaimableBytes,proto3,oneof" json:"reclaimable_bytes,omitempty"`
-	Expires          *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=expires,proto3" json:"expires,omitempty"`                                // of one in the trash
-	KeptBytes        int64                  `protobuf:"varint,28,opt,name=kept_bytes,json=keptBytes,proto3" json:"kept_bytes,omitempty"`          // that its deleted parents take, one replica; only of one volume that was asked for
-	Redundancy       string                 `protobuf:"bytes,29,opt,name=redundancy,proto3" json:"redundancy,omitempty"`                          // replicas=N or ec=K+M
-	CodedBytes       *int64                 `protobuf:"varint,30,opt,name=coded_bytes,json=codedBytes,proto3,oneof" json:"coded_bytes,omitempty"` // of log_bytes, in coded segments, without parity
-	RawBytes         *int64                 `protobuf:"varint,31,opt,name=raw_bytes,json=rawBytes,proto3,oneof" json:"raw_bytes,omitempty"`       // that its sealed segments take on all nodes together
-	Kind             string                 `protobuf:"bytes,32,opt,name=kind,proto3" json:"kind,omitempty"`                                      // volume, fs or db
-	QuotaBytes       int64                  `protobuf:"varint,33,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`       // what it may take, one replica, versions included; 0: no limit of its own
-	Server           string                 `protobuf:"bytes,34,opt,name=server,proto3" json:"server,omitempty"`                                  // its primary: the host, or the API address if that host has several servers
-	Attachments      []*Attachment          `protobuf:"bytes,35,rep,name=attachments,proto3" json:"attachments,omitempty"`                        // its writable block devices
+	Expires          *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=expires,proto3" json:"expires,omitempty"`                                    // of one in the trash
+	KeptBytes        int64                  `protobuf:"varint,28,opt,name=kept_bytes,json=keptBytes,proto3" json:"kept_bytes,omitempty"`              // that its deleted parents take, one replica; only of one volume that was asked for
+	Redundancy       string                 `protobuf:"bytes,29,opt,name=redundancy,proto3" json:"redundancy,omitempty"`                              // replicas=N or ec=K+M
+	CodedBytes       *int64                 `protobuf:"varint,30,opt,name=coded_bytes,json=codedBytes,proto3,oneof" json:"coded_bytes,omitempty"`     // of log_bytes, in coded segments, without parity
+	RawBytes         *int64                 `protobuf:"varint,31,opt,name=raw_bytes,json=rawBytes,proto3,oneof" json:"raw_bytes,omitempty"`           // that its sealed segments take on all nodes together
+	Kind             string                 `protobuf:"bytes,32,opt,name=kind,proto3" json:"kind,omitempty"`                                          // volume, fs or db
+	QuotaBytes       int64                  `protobuf:"varint,33,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`           // what it may take, one replica, versions included; 0: no limit of its own
+	Server           string                 `protobuf:"bytes,34,opt,name=server,proto3" json:"server,omitempty"`                                      // its primary: the host, or the API address if that host has several servers
+	Attachments      []*Attachment          `protobuf:"bytes,35,rep,name=attachments,proto3" json:"attachments,omitempty"`                            // its writable block devices
+	Mirror           string                 `protobuf:"bytes,140,opt,name=mirror,proto3" json:"mirror,omitempty"`                                     // the mirror that keeps it read-only; empty if it is writable
+	MirrorVersion    uint64                 `protobuf:"varint,141,opt,name=mirror_version,json=mirrorVersion,proto3" json:"mirror_version,omitempty"` // number of the hidden version that its readers get then; 0 before the first
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -4241,6 +4243,20 @@ func (x *Volume) GetAttachments() []*Attachment {
 		return x.Attachments
 	}
 	return nil
+}
+
+func (x *Volume) GetMirror() string {
+	if x != nil {
+		return x.Mirror
+	}
+	return ""
+}
+
+func (x *Volume) GetMirrorVersion() uint64 {
+	if x != nil {
+		return x.MirrorVersion
+	}
+	return 0
 }
 
 type Attachment struct {
@@ -10939,6 +10955,1476 @@ func (x *Client) GetState() string {
 	return ""
 }
 
+type Mirror struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`         // the same in both clusters
+	Role          string                 `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`     // source or follower; while a command runs promoting, demoting or removing
+	Peer          string                 `protobuf:"bytes,4,opt,name=peer,proto3" json:"peer,omitempty"`     // ID of the other cluster
+	Remote        string                 `protobuf:"bytes,5,opt,name=remote,proto3" json:"remote,omitempty"` // its name here; empty if it has not been added
+	Interval      *durationpb.Duration   `protobuf:"bytes,6,opt,name=interval,proto3" json:"interval,omitempty"`
+	Media         []string               `protobuf:"bytes,7,rep,name=media,proto3" json:"media,omitempty"`
+	Snapshot      string                 `protobuf:"bytes,8,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                                  // ID of the newest snapshot here
+	Copied        *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=copied,proto3" json:"copied,omitempty"`                                      // when the newest snapshot that both clusters have had was made
+	ReceivedBytes int64                  `protobuf:"varint,10,opt,name=received_bytes,json=receivedBytes,proto3" json:"received_bytes,omitempty"` // for that snapshot, by a follower
+	PendingBytes  int64                  `protobuf:"varint,11,opt,name=pending_bytes,json=pendingBytes,proto3" json:"pending_bytes,omitempty"`    // received of the next one
+	Diverged      bool                   `protobuf:"varint,12,opt,name=diverged,proto3" json:"diverged,omitempty"`                                // it has changes that the source lacks, and waits for ResyncMirror
+	Error         string                 `protobuf:"bytes,13,opt,name=error,proto3" json:"error,omitempty"`                                       // why the last attempt failed
+	Hint          string                 `protobuf:"bytes,14,opt,name=hint,proto3" json:"hint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Mirror) Reset() {
+	*x = Mirror{}
+	mi := &file_atoll_proto_msgTypes[168]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Mirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Mirror) ProtoMessage() {}
+
+func (x *Mirror) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[168]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
+func (*Mirror) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{168}
+}
+
+func (x *Mirror) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Mirror) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Mirror) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *Mirror) GetPeer() string {
+	if x != nil {
+		return x.Peer
+	}
+	return ""
+}
+
+func (x *Mirror) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *Mirror) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *Mirror) GetMedia() []string {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+func (x *Mirror) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *Mirror) GetCopied() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Copied
+	}
+	return nil
+}
+
+func (x *Mirror) GetReceivedBytes() int64 {
+	if x != nil {
+		return x.ReceivedBytes
+	}
+	return 0
+}
+
+func (x *Mirror) GetPendingBytes() int64 {
+	if x != nil {
+		return x.PendingBytes
+	}
+	return 0
+}
+
+func (x *Mirror) GetDiverged() bool {
+	if x != nil {
+		return x.Diverged
+	}
+	return false
+}
+
+func (x *Mirror) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *Mirror) GetHint() string {
+	if x != nil {
+		return x.Hint
+	}
+	return ""
+}
+
+type CreateMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Remote        string                 `protobuf:"bytes,2,opt,name=remote,proto3" json:"remote,omitempty"`
+	Media         []string               `protobuf:"bytes,3,rep,name=media,proto3" json:"media,omitempty"`           // their names at the remote, at most 64
+	Interval      *durationpb.Duration   `protobuf:"bytes,4,opt,name=interval,proto3" json:"interval,omitempty"`     // default 1 minute, at least 10 seconds
+	Directory     string                 `protobuf:"bytes,5,opt,name=directory,proto3" json:"directory,omitempty"`   // for the new media, which otherwise have the same names
+	Redundancy    string                 `protobuf:"bytes,6,opt,name=redundancy,proto3" json:"redundancy,omitempty"` // of the new media; default: this cluster's
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateMirrorRequest) Reset() {
+	*x = CreateMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[169]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateMirrorRequest) ProtoMessage() {}
+
+func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[169]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
+func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{169}
+}
+
+func (x *CreateMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CreateMirrorRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *CreateMirrorRequest) GetMedia() []string {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+func (x *CreateMirrorRequest) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *CreateMirrorRequest) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
+func (x *CreateMirrorRequest) GetRedundancy() string {
+	if x != nil {
+		return x.Redundancy
+	}
+	return ""
+}
+
+type ListMirrorsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // only this one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListMirrorsRequest) Reset() {
+	*x = ListMirrorsRequest{}
+	mi := &file_atoll_proto_msgTypes[170]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListMirrorsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListMirrorsRequest) ProtoMessage() {}
+
+func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[170]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
+func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{170}
+}
+
+func (x *ListMirrorsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ListMirrorsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Mirrors       []*Mirror              `protobuf:"bytes,1,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListMirrorsResponse) Reset() {
+	*x = ListMirrorsResponse{}
+	mi := &file_atoll_proto_msgTypes[171]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListMirrorsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListMirrorsResponse) ProtoMessage() {}
+
+func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[171]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
+func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{171}
+}
+
+func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
+	if x != nil {
+		return x.Mirrors
+	}
+	return nil
+}
+
+type UpdateMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Interval      *durationpb.Duration   `protobuf:"bytes,2,opt,name=interval,proto3" json:"interval,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateMirrorRequest) Reset() {
+	*x = UpdateMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[172]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateMirrorRequest) ProtoMessage() {}
+
+func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[172]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
+func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{172}
+}
+
+func (x *UpdateMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UpdateMirrorRequest) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+type SyncMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncMirrorRequest) Reset() {
+	*x = SyncMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[173]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncMirrorRequest) ProtoMessage() {}
+
+func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[173]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
+func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{173}
+}
+
+func (x *SyncMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type PromoteMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // at the current snapshot, without asking the other cluster
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PromoteMirrorRequest) Reset() {
+	*x = PromoteMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[174]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PromoteMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PromoteMirrorRequest) ProtoMessage() {}
+
+func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[174]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
+func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{174}
+}
+
+func (x *PromoteMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PromoteMirrorRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+type DemoteMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DemoteMirrorRequest) Reset() {
+	*x = DemoteMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[175]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DemoteMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DemoteMirrorRequest) ProtoMessage() {}
+
+func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[175]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
+func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{175}
+}
+
+func (x *DemoteMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ResyncMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResyncMirrorRequest) Reset() {
+	*x = ResyncMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[176]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResyncMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResyncMirrorRequest) ProtoMessage() {}
+
+func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[176]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
+func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{176}
+}
+
+func (x *ResyncMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ResyncMirrorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Mirror        *Mirror                `protobuf:"bytes,1,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	Kept          string                 `protobuf:"bytes,2,opt,name=kept,proto3" json:"kept,omitempty"` // name of the versions that have the former state
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResyncMirrorResponse) Reset() {
+	*x = ResyncMirrorResponse{}
+	mi := &file_atoll_proto_msgTypes[177]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResyncMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResyncMirrorResponse) ProtoMessage() {}
+
+func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[177]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
+func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{177}
+}
+
+func (x *ResyncMirrorResponse) GetMirror() *Mirror {
+	if x != nil {
+		return x.Mirror
+	}
+	return nil
+}
+
+func (x *ResyncMirrorResponse) GetKept() string {
+	if x != nil {
+		return x.Kept
+	}
+	return ""
+}
+
+type RemoveMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"` // set by the other cluster, which removes only the source of its own mirror
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveMirrorRequest) Reset() {
+	*x = RemoveMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[178]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveMirrorRequest) ProtoMessage() {}
+
+func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[178]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
+func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{178}
+}
+
+func (x *RemoveMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RemoveMirrorRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type RemoveMirrorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	PeerRemoved   bool                   `protobuf:"varint,1,opt,name=peer_removed,json=peerRemoved,proto3" json:"peer_removed,omitempty"` // the other cluster has forgotten it too
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveMirrorResponse) Reset() {
+	*x = RemoveMirrorResponse{}
+	mi := &file_atoll_proto_msgTypes[179]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveMirrorResponse) ProtoMessage() {}
+
+func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[179]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
+func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{179}
+}
+
+func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
+	if x != nil {
+		return x.PeerRemoved
+	}
+	return false
+}
+
+type ShareMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Peer          string                 `protobuf:"bytes,2,opt,name=peer,proto3" json:"peer,omitempty"` // ID of the calling cluster
+	Media         []string               `protobuf:"bytes,3,rep,name=media,proto3" json:"media,omitempty"`
+	Interval      *durationpb.Duration   `protobuf:"bytes,4,opt,name=interval,proto3" json:"interval,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareMirrorRequest) Reset() {
+	*x = ShareMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[180]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareMirrorRequest) ProtoMessage() {}
+
+func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[180]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
+func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{180}
+}
+
+func (x *ShareMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ShareMirrorRequest) GetPeer() string {
+	if x != nil {
+		return x.Peer
+	}
+	return ""
+}
+
+func (x *ShareMirrorRequest) GetMedia() []string {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+func (x *ShareMirrorRequest) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+type ShareMirrorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Media         []*MirrorMedium        `protobuf:"bytes,2,rep,name=media,proto3" json:"media,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareMirrorResponse) Reset() {
+	*x = ShareMirrorResponse{}
+	mi := &file_atoll_proto_msgTypes[181]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareMirrorResponse) ProtoMessage() {}
+
+func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[181]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
+func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{181}
+}
+
+func (x *ShareMirrorResponse) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ShareMirrorResponse) GetMedia() []*MirrorMedium {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+type MirrorMedium struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Layout        *MirrorLayout          `protobuf:"bytes,1,opt,name=layout,proto3" json:"layout,omitempty"`
+	Owner         string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	Description   string                 `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
+	Cache         string                 `protobuf:"bytes,4,opt,name=cache,proto3" json:"cache,omitempty"`
+	Properties    map[string]string      `protobuf:"bytes,5,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorMedium) Reset() {
+	*x = MirrorMedium{}
+	mi := &file_atoll_proto_msgTypes[182]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorMedium) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorMedium) ProtoMessage() {}
+
+func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[182]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
+func (*MirrorMedium) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{182}
+}
+
+func (x *MirrorMedium) GetLayout() *MirrorLayout {
+	if x != nil {
+		return x.Layout
+	}
+	return nil
+}
+
+func (x *MirrorMedium) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *MirrorMedium) GetDescription() string {
+	if x != nil {
+		return x.Description
+	}
+	return ""
+}
+
+func (x *MirrorMedium) GetCache() string {
+	if x != nil {
+		return x.Cache
+	}
+	return ""
+}
+
+func (x *MirrorMedium) GetProperties() map[string]string {
+	if x != nil {
+		return x.Properties
+	}
+	return nil
+}
+
+// MirrorLayout is what a medium needs beside the pages of a version in order to open them.
+type MirrorLayout struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	SizeBytes     int64                  `protobuf:"varint,2,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	Level         int32                  `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`                         // format level of the sending cluster
+	Keyspace      string                 `protobuf:"bytes,4,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                    // of a database
+	ImageSize     string                 `protobuf:"bytes,5,opt,name=image_size,json=imageSize,proto3" json:"image_size,omitempty"` // the exact size of an image that is not a multiple of 4 KiB
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorLayout) Reset() {
+	*x = MirrorLayout{}
+	mi := &file_atoll_proto_msgTypes[183]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorLayout) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorLayout) ProtoMessage() {}
+
+func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[183]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
+func (*MirrorLayout) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{183}
+}
+
+func (x *MirrorLayout) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *MirrorLayout) GetSizeBytes() int64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *MirrorLayout) GetLevel() int32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
+}
+
+func (x *MirrorLayout) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *MirrorLayout) GetImageSize() string {
+	if x != nil {
+		return x.ImageSize
+	}
+	return ""
+}
+
+type ExchangeMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Have          []string               `protobuf:"bytes,3,rep,name=have,proto3" json:"have,omitempty"`         // IDs of the caller's snapshots, oldest first
+	Advance       bool                   `protobuf:"varint,4,opt,name=advance,proto3" json:"advance,omitempty"`  // a source is to make a snapshot if the caller has its newest
+	Interval      *durationpb.Duration   `protobuf:"bytes,5,opt,name=interval,proto3" json:"interval,omitempty"` // at which the caller follows
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExchangeMirrorRequest) Reset() {
+	*x = ExchangeMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[184]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExchangeMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExchangeMirrorRequest) ProtoMessage() {}
+
+func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[184]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
+func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{184}
+}
+
+func (x *ExchangeMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ExchangeMirrorRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ExchangeMirrorRequest) GetHave() []string {
+	if x != nil {
+		return x.Have
+	}
+	return nil
+}
+
+func (x *ExchangeMirrorRequest) GetAdvance() bool {
+	if x != nil {
+		return x.Advance
+	}
+	return false
+}
+
+func (x *ExchangeMirrorRequest) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+type ExchangeMirrorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
+	Base          string                 `protobuf:"bytes,2,opt,name=base,proto3" json:"base,omitempty"`     // the newest snapshot that both have; empty for none
+	Newest        string                 `protobuf:"bytes,3,opt,name=newest,proto3" json:"newest,omitempty"` // of the answering cluster; empty for none
+	Time          *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`     // of newest
+	Fresh         bool                   `protobuf:"varint,5,opt,name=fresh,proto3" json:"fresh,omitempty"`  // newest was made for this call
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExchangeMirrorResponse) Reset() {
+	*x = ExchangeMirrorResponse{}
+	mi := &file_atoll_proto_msgTypes[185]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExchangeMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExchangeMirrorResponse) ProtoMessage() {}
+
+func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[185]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
+func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{185}
+}
+
+func (x *ExchangeMirrorResponse) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *ExchangeMirrorResponse) GetBase() string {
+	if x != nil {
+		return x.Base
+	}
+	return ""
+}
+
+func (x *ExchangeMirrorResponse) GetNewest() string {
+	if x != nil {
+		return x.Newest
+	}
+	return ""
+}
+
+func (x *ExchangeMirrorResponse) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *ExchangeMirrorResponse) GetFresh() bool {
+	if x != nil {
+		return x.Fresh
+	}
+	return false
+}
+
+type GetMirrorPagesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Index         int32                  `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"` // of the medium in the mirror
+	Snapshot      string                 `protobuf:"bytes,4,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Base          string                 `protobuf:"bytes,5,opt,name=base,proto3" json:"base,omitempty"`      // empty for all data
+	Offset        int64                  `protobuf:"varint,6,opt,name=offset,proto3" json:"offset,omitempty"` // where to resume
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetMirrorPagesRequest) Reset() {
+	*x = GetMirrorPagesRequest{}
+	mi := &file_atoll_proto_msgTypes[186]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetMirrorPagesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetMirrorPagesRequest) ProtoMessage() {}
+
+func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[186]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
+func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{186}
+}
+
+func (x *GetMirrorPagesRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *GetMirrorPagesRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *GetMirrorPagesRequest) GetIndex() int32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *GetMirrorPagesRequest) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *GetMirrorPagesRequest) GetBase() string {
+	if x != nil {
+		return x.Base
+	}
+	return ""
+}
+
+func (x *GetMirrorPagesRequest) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+// The first answer has only the layout, and the last one has done.
+type GetMirrorPagesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Layout        *MirrorLayout          `protobuf:"bytes,1,opt,name=layout,proto3" json:"layout,omitempty"`
+	Extents       []*Extent              `protobuf:"bytes,2,rep,name=extents,proto3" json:"extents,omitempty"` // ascending, in whole pages, at most 1024
+	Data          []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`       // of the extents that are not zero, at most 1 MiB
+	Done          bool                   `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetMirrorPagesResponse) Reset() {
+	*x = GetMirrorPagesResponse{}
+	mi := &file_atoll_proto_msgTypes[187]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetMirrorPagesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetMirrorPagesResponse) ProtoMessage() {}
+
+func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[187]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
+func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{187}
+}
+
+func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
+	if x != nil {
+		return x.Layout
+	}
+	return nil
+}
+
+func (x *GetMirrorPagesResponse) GetExtents() []*Extent {
+	if x != nil {
+		return x.Extents
+	}
+	return nil
+}
+
+func (x *GetMirrorPagesResponse) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *GetMirrorPagesResponse) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+type StepMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Index         int32                  `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`                // of the medium in the mirror
+	Receive       string                 `protobuf:"bytes,4,opt,name=receive,proto3" json:"receive,omitempty"`             // ID of the pending snapshot, to receive some seconds of it
+	Keep          string                 `protobuf:"bytes,5,opt,name=keep,proto3" json:"keep,omitempty"`                   // ID of a snapshot, to show it to users
+	KeepAs        string                 `protobuf:"bytes,6,opt,name=keep_as,json=keepAs,proto3" json:"keep_as,omitempty"` // under this name
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepMirrorRequest) Reset() {
+	*x = StepMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[188]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepMirrorRequest) ProtoMessage() {}
+
+func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[188]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
+func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{188}
+}
+
+func (x *StepMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *StepMirrorRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *StepMirrorRequest) GetIndex() int32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *StepMirrorRequest) GetReceive() string {
+	if x != nil {
+		return x.Receive
+	}
+	return ""
+}
+
+func (x *StepMirrorRequest) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *StepMirrorRequest) GetKeepAs() string {
+	if x != nil {
+		return x.KeepAs
+	}
+	return ""
+}
+
+type StepMirrorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Versions      []*MirrorVersion       `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"` // of the snapshots that the medium has now, oldest first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepMirrorResponse) Reset() {
+	*x = StepMirrorResponse{}
+	mi := &file_atoll_proto_msgTypes[189]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepMirrorResponse) ProtoMessage() {}
+
+func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[189]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
+func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{189}
+}
+
+func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
+}
+
+type MirrorVersion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot      string                 `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	Time          *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"` // when this cluster made it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorVersion) Reset() {
+	*x = MirrorVersion{}
+	mi := &file_atoll_proto_msgTypes[190]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorVersion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorVersion) ProtoMessage() {}
+
+func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[190]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
+func (*MirrorVersion) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{190}
+}
+
+func (x *MirrorVersion) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *MirrorVersion) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *MirrorVersion) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
 type ListKeysRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // NAME or NAME@VERSION
@@ -10953,7 +12439,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10965,7 +12451,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10978,7 +12464,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -11036,7 +12522,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11048,7 +12534,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11061,7 +12547,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -11098,7 +12584,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11110,7 +12596,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11123,7 +12609,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *Key) GetKey() []byte {
@@ -11174,7 +12660,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11186,7 +12672,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11199,7 +12685,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -11249,7 +12735,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11261,7 +12747,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11274,7 +12760,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -11321,7 +12807,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11333,7 +12819,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11346,7 +12832,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -11409,7 +12895,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11421,7 +12907,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11434,7 +12920,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -11467,7 +12953,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11479,7 +12965,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11492,7 +12978,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -11510,7 +12996,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11522,7 +13008,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11535,7 +13021,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 type AddNodeResponse struct {
@@ -11548,7 +13034,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11560,7 +13046,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11573,7 +13059,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -11898,8 +13384,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x03R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xf3\n" +
-	"\n" +
+	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xb4\v\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -11946,7 +13431,9 @@ const file_atoll_proto_rawDesc = "" +
 	"\vquota_bytes\x18! \x01(\x03R\n" +
 	"quotaBytes\x12\x16\n" +
 	"\x06server\x18\" \x01(\tR\x06server\x126\n" +
-	"\vattachments\x18# \x03(\v2\x14.atoll.v1.AttachmentR\vattachments\x1a=\n" +
+	"\vattachments\x18# \x03(\v2\x14.atoll.v1.AttachmentR\vattachments\x12\x17\n" +
+	"\x06mirror\x18\x8c\x01 \x01(\tR\x06mirror\x12&\n" +
+	"\x0emirror_version\x18\x8d\x01 \x01(\x04R\rmirrorVersion\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -12510,7 +13997,120 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x120\n" +
 	"\x05since\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
-	"\x05state\x18\b \x01(\tR\x05state\"\x9b\x01\n" +
+	"\x05state\x18\b \x01(\tR\x05state\"\x9b\x03\n" +
+	"\x06Mirror\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
+	"\x04role\x18\x03 \x01(\tR\x04role\x12\x12\n" +
+	"\x04peer\x18\x04 \x01(\tR\x04peer\x12\x16\n" +
+	"\x06remote\x18\x05 \x01(\tR\x06remote\x125\n" +
+	"\binterval\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x14\n" +
+	"\x05media\x18\a \x03(\tR\x05media\x12\x1a\n" +
+	"\bsnapshot\x18\b \x01(\tR\bsnapshot\x122\n" +
+	"\x06copied\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x06copied\x12%\n" +
+	"\x0ereceived_bytes\x18\n" +
+	" \x01(\x03R\rreceivedBytes\x12#\n" +
+	"\rpending_bytes\x18\v \x01(\x03R\fpendingBytes\x12\x1a\n" +
+	"\bdiverged\x18\f \x01(\bR\bdiverged\x12\x14\n" +
+	"\x05error\x18\r \x01(\tR\x05error\x12\x12\n" +
+	"\x04hint\x18\x0e \x01(\tR\x04hint\"\xcc\x01\n" +
+	"\x13CreateMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
+	"\x05media\x18\x03 \x03(\tR\x05media\x125\n" +
+	"\binterval\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x1c\n" +
+	"\tdirectory\x18\x05 \x01(\tR\tdirectory\x12\x1e\n" +
+	"\n" +
+	"redundancy\x18\x06 \x01(\tR\n" +
+	"redundancy\"(\n" +
+	"\x12ListMirrorsRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"A\n" +
+	"\x13ListMirrorsResponse\x12*\n" +
+	"\amirrors\x18\x01 \x03(\v2\x10.atoll.v1.MirrorR\amirrors\"`\n" +
+	"\x13UpdateMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x125\n" +
+	"\binterval\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\binterval\"'\n" +
+	"\x11SyncMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"@\n" +
+	"\x14PromoteMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\")\n" +
+	"\x13DemoteMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\")\n" +
+	"\x13ResyncMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"T\n" +
+	"\x14ResyncMirrorResponse\x12(\n" +
+	"\x06mirror\x18\x01 \x01(\v2\x10.atoll.v1.MirrorR\x06mirror\x12\x12\n" +
+	"\x04kept\x18\x02 \x01(\tR\x04kept\"9\n" +
+	"\x13RemoveMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"9\n" +
+	"\x14RemoveMirrorResponse\x12!\n" +
+	"\fpeer_removed\x18\x01 \x01(\bR\vpeerRemoved\"\x89\x01\n" +
+	"\x12ShareMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04peer\x18\x02 \x01(\tR\x04peer\x12\x14\n" +
+	"\x05media\x18\x03 \x03(\tR\x05media\x125\n" +
+	"\binterval\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\binterval\"S\n" +
+	"\x13ShareMirrorResponse\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12,\n" +
+	"\x05media\x18\x02 \x03(\v2\x16.atoll.v1.MirrorMediumR\x05media\"\x93\x02\n" +
+	"\fMirrorMedium\x12.\n" +
+	"\x06layout\x18\x01 \x01(\v2\x16.atoll.v1.MirrorLayoutR\x06layout\x12\x14\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05owner\x12 \n" +
+	"\vdescription\x18\x03 \x01(\tR\vdescription\x12\x14\n" +
+	"\x05cache\x18\x04 \x01(\tR\x05cache\x12F\n" +
+	"\n" +
+	"properties\x18\x05 \x03(\v2&.atoll.v1.MirrorMedium.PropertiesEntryR\n" +
+	"properties\x1a=\n" +
+	"\x0fPropertiesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x92\x01\n" +
+	"\fMirrorLayout\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\x02 \x01(\x03R\tsizeBytes\x12\x14\n" +
+	"\x05level\x18\x03 \x01(\x05R\x05level\x12\x1a\n" +
+	"\bkeyspace\x18\x04 \x01(\tR\bkeyspace\x12\x1d\n" +
+	"\n" +
+	"image_size\x18\x05 \x01(\tR\timageSize\"\xa0\x01\n" +
+	"\x15ExchangeMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
+	"\x04have\x18\x03 \x03(\tR\x04have\x12\x18\n" +
+	"\aadvance\x18\x04 \x01(\bR\aadvance\x125\n" +
+	"\binterval\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\binterval\"\x9e\x01\n" +
+	"\x16ExchangeMirrorResponse\x12\x12\n" +
+	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
+	"\x04base\x18\x02 \x01(\tR\x04base\x12\x16\n" +
+	"\x06newest\x18\x03 \x01(\tR\x06newest\x12.\n" +
+	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
+	"\x05fresh\x18\x05 \x01(\bR\x05fresh\"\x99\x01\n" +
+	"\x15GetMirrorPagesRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x05R\x05index\x12\x1a\n" +
+	"\bsnapshot\x18\x04 \x01(\tR\bsnapshot\x12\x12\n" +
+	"\x04base\x18\x05 \x01(\tR\x04base\x12\x16\n" +
+	"\x06offset\x18\x06 \x01(\x03R\x06offset\"\x9c\x01\n" +
+	"\x16GetMirrorPagesResponse\x12.\n" +
+	"\x06layout\x18\x01 \x01(\v2\x16.atoll.v1.MirrorLayoutR\x06layout\x12*\n" +
+	"\aextents\x18\x02 \x03(\v2\x10.atoll.v1.ExtentR\aextents\x12\x12\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\x12\x12\n" +
+	"\x04done\x18\x04 \x01(\bR\x04done\"\x94\x01\n" +
+	"\x11StepMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x05R\x05index\x12\x18\n" +
+	"\areceive\x18\x04 \x01(\tR\areceive\x12\x12\n" +
+	"\x04keep\x18\x05 \x01(\tR\x04keep\x12\x17\n" +
+	"\akeep_as\x18\x06 \x01(\tR\x06keepAs\"I\n" +
+	"\x12StepMirrorResponse\x123\n" +
+	"\bversions\x18\x01 \x03(\v2\x17.atoll.v1.MirrorVersionR\bversions\"s\n" +
+	"\rMirrorVersion\x12\x1a\n" +
+	"\bsnapshot\x18\x01 \x01(\tR\bsnapshot\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x12.\n" +
+	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\x9b\x01\n" +
 	"\x0fListKeysRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\fR\x06prefix\x12\x1a\n" +
@@ -12659,7 +14259,22 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05Mount\x12\x16.atoll.v1.MountRequest\x1a\x13.atoll.v1.MountInfo\x12>\n" +
 	"\aUnmount\x12\x18.atoll.v1.UnmountRequest\x1a\x19.atoll.v1.UnmountResponse\x12G\n" +
 	"\n" +
-	"ListMounts\x12\x1b.atoll.v1.ListMountsRequest\x1a\x1c.atoll.v1.ListMountsResponse2\xa7\x04\n" +
+	"ListMounts\x12\x1b.atoll.v1.ListMountsRequest\x1a\x1c.atoll.v1.ListMountsResponse2\xfd\x06\n" +
+	"\rMirrorService\x12?\n" +
+	"\fCreateMirror\x12\x1d.atoll.v1.CreateMirrorRequest\x1a\x10.atoll.v1.Mirror\x12J\n" +
+	"\vListMirrors\x12\x1c.atoll.v1.ListMirrorsRequest\x1a\x1d.atoll.v1.ListMirrorsResponse\x12?\n" +
+	"\fUpdateMirror\x12\x1d.atoll.v1.UpdateMirrorRequest\x1a\x10.atoll.v1.Mirror\x12;\n" +
+	"\n" +
+	"SyncMirror\x12\x1b.atoll.v1.SyncMirrorRequest\x1a\x10.atoll.v1.Mirror\x12A\n" +
+	"\rPromoteMirror\x12\x1e.atoll.v1.PromoteMirrorRequest\x1a\x10.atoll.v1.Mirror\x12?\n" +
+	"\fDemoteMirror\x12\x1d.atoll.v1.DemoteMirrorRequest\x1a\x10.atoll.v1.Mirror\x12M\n" +
+	"\fResyncMirror\x12\x1d.atoll.v1.ResyncMirrorRequest\x1a\x1e.atoll.v1.ResyncMirrorResponse\x12M\n" +
+	"\fRemoveMirror\x12\x1d.atoll.v1.RemoveMirrorRequest\x1a\x1e.atoll.v1.RemoveMirrorResponse\x12J\n" +
+	"\vShareMirror\x12\x1c.atoll.v1.ShareMirrorRequest\x1a\x1d.atoll.v1.ShareMirrorResponse\x12S\n" +
+	"\x0eExchangeMirror\x12\x1f.atoll.v1.ExchangeMirrorRequest\x1a .atoll.v1.ExchangeMirrorResponse\x12U\n" +
+	"\x0eGetMirrorPages\x12\x1f.atoll.v1.GetMirrorPagesRequest\x1a .atoll.v1.GetMirrorPagesResponse0\x01\x12G\n" +
+	"\n" +
+	"StepMirror\x12\x1b.atoll.v1.StepMirrorRequest\x1a\x1c.atoll.v1.StepMirrorResponse2\xa7\x04\n" +
 	"\x0eInsightService\x12G\n" +
 	"\n" +
 	"GetHistory\x12\x1b.atoll.v1.GetHistoryRequest\x1a\x1c.atoll.v1.GetHistoryResponse\x12\\\n" +
@@ -12685,7 +14300,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 186)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 210)
 var file_atoll_proto_goTypes = []any{
 	(*ErrorDetail)(nil),               // 0: atoll.v1.ErrorDetail
 	(*GetStatusRequest)(nil),          // 1: atoll.v1.GetStatusRequest
@@ -12855,96 +14470,120 @@ var file_atoll_proto_goTypes = []any{
 	(*ListClientsRequest)(nil),        // 165: atoll.v1.ListClientsRequest
 	(*ListClientsResponse)(nil),       // 166: atoll.v1.ListClientsResponse
 	(*Client)(nil),                    // 167: atoll.v1.Client
-	(*ListKeysRequest)(nil),           // 168: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 169: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 170: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 171: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 172: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 173: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 174: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 175: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 176: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 177: atoll.v1.AddNodeResponse
-	nil,                               // 178: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 179: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 180: atoll.v1.Version.PropertiesEntry
-	nil,                               // 181: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 182: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 183: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 184: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 185: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 186: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 187: google.protobuf.Duration
+	(*Mirror)(nil),                    // 168: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),       // 169: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),        // 170: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),       // 171: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),       // 172: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),         // 173: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),      // 174: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),       // 175: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),       // 176: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),      // 177: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),       // 178: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),      // 179: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),        // 180: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),       // 181: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),              // 182: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),              // 183: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),     // 184: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),    // 185: atoll.v1.ExchangeMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 186: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 187: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 188: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 189: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 190: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 191: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 192: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 193: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 194: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 195: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 196: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 197: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 198: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 199: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 200: atoll.v1.AddNodeResponse
+	nil,                               // 201: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 202: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 203: atoll.v1.Version.PropertiesEntry
+	nil,                               // 204: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 205: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 206: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 207: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 208: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 209: atoll.v1.MirrorMedium.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 210: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 211: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	7,   // 0: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	186, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	210, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	4,   // 2: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	5,   // 3: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	6,   // 4: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	3,   // 5: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
-	187, // 6: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	186, // 7: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	186, // 8: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	211, // 6: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	210, // 7: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	210, // 8: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	10,  // 9: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	187, // 10: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	186, // 11: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	211, // 10: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	210, // 11: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	11,  // 12: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	16,  // 13: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	187, // 14: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	211, // 14: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	21,  // 15: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	187, // 16: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	186, // 17: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	211, // 16: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	210, // 17: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	28,  // 18: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	43,  // 19: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	39,  // 20: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	186, // 21: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	186, // 22: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	187, // 23: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	186, // 24: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	186, // 25: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	210, // 21: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	210, // 22: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	211, // 23: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	210, // 24: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	210, // 25: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	47,  // 26: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	186, // 27: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	186, // 28: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	186, // 29: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	186, // 30: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	186, // 31: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	210, // 27: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	210, // 28: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	210, // 29: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	210, // 30: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	210, // 31: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	56,  // 32: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	58,  // 33: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	57,  // 34: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	187, // 35: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	187, // 36: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	186, // 37: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	178, // 38: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	211, // 35: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	211, // 36: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	210, // 37: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	201, // 38: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
 	121, // 39: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	186, // 40: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	210, // 40: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	60,  // 41: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	186, // 42: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	210, // 42: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	60,  // 43: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	60,  // 44: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	179, // 45: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	202, // 45: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
 	121, // 46: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
 	59,  // 47: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
 	59,  // 48: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	186, // 49: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	186, // 50: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	180, // 51: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	181, // 52: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	210, // 49: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	210, // 50: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	203, // 51: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	204, // 52: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
 	79,  // 53: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
 	80,  // 54: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
 	79,  // 55: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
 	79,  // 56: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
 	79,  // 57: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
 	79,  // 58: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	182, // 59: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	205, // 59: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
 	97,  // 60: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
 	101, // 61: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
 	100, // 62: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	183, // 63: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	186, // 64: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	184, // 65: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	206, // 63: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	210, // 64: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	207, // 65: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
 	111, // 66: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	185, // 67: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	208, // 67: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
 	122, // 68: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
 	122, // 69: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
 	122, // 70: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
@@ -12952,222 +14591,262 @@ var file_atoll_proto_depIdxs = []int32{
 	122, // 72: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
 	122, // 73: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
 	121, // 74: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	186, // 75: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	186, // 76: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	186, // 77: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	186, // 78: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	210, // 75: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	210, // 76: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	210, // 77: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	210, // 78: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
 	126, // 79: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	186, // 80: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	186, // 81: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	210, // 80: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	210, // 81: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
 	133, // 82: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	187, // 83: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	186, // 84: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	186, // 85: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	186, // 86: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	211, // 83: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	210, // 84: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	210, // 85: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	210, // 86: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
 	143, // 87: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
 	149, // 88: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	187, // 89: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	186, // 90: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	186, // 91: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	187, // 92: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	211, // 89: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	210, // 90: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	210, // 91: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	211, // 92: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
 	156, // 93: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	186, // 94: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	210, // 94: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
 	157, // 95: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
 	157, // 96: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
 	157, // 97: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
 	157, // 98: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
 	157, // 99: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	186, // 100: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	210, // 100: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
 	3,   // 101: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
 	164, // 102: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
 	167, // 103: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	186, // 104: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	170, // 105: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	186, // 106: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	170, // 107: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	173, // 108: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	186, // 109: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	173, // 110: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	187, // 111: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	1,   // 112: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	8,   // 113: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	12,  // 114: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	13,  // 115: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	14,  // 116: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	19,  // 117: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	22,  // 118: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	24,  // 119: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	17,  // 120: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	26,  // 121: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	29,  // 122: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	30,  // 123: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	31,  // 124: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	33,  // 125: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	35,  // 126: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	37,  // 127: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	44,  // 128: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	40,  // 129: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	41,  // 130: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	45,  // 131: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	48,  // 132: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	50,  // 133: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	53,  // 134: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	54,  // 135: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	65,  // 136: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	69,  // 137: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	73,  // 138: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	70,  // 139: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	74,  // 140: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	75,  // 141: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	77,  // 142: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	66,  // 143: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	67,  // 144: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	68,  // 145: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	61,  // 146: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	63,  // 147: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	80,  // 148: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	82,  // 149: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	84,  // 150: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	85,  // 151: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	87,  // 152: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	88,  // 153: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	90,  // 154: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	91,  // 155: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	93,  // 156: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	94,  // 157: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	95,  // 158: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	98,  // 159: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	102, // 160: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	104, // 161: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	106, // 162: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	107, // 163: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	109, // 164: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	112, // 165: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	113, // 166: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	115, // 167: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	117, // 168: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	118, // 169: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	119, // 170: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	120, // 171: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	125, // 172: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	123, // 173: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	127, // 174: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	128, // 175: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	130, // 176: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	131, // 177: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	134, // 178: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	135, // 179: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	137, // 180: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	141, // 181: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	138, // 182: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	139, // 183: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	144, // 184: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	146, // 185: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	147, // 186: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	148, // 187: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	150, // 188: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	152, // 189: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	154, // 190: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	158, // 191: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	160, // 192: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	162, // 193: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	165, // 194: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	168, // 195: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	171, // 196: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	174, // 197: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	176, // 198: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	2,   // 199: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	9,   // 200: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	10,  // 201: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	10,  // 202: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	15,  // 203: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	20,  // 204: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	23,  // 205: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	25,  // 206: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	18,  // 207: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	27,  // 208: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	27,  // 209: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	27,  // 210: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	32,  // 211: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	34,  // 212: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	36,  // 213: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	38,  // 214: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	43,  // 215: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	38,  // 216: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	42,  // 217: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	46,  // 218: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	49,  // 219: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	51,  // 220: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	52,  // 221: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	55,  // 222: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	59,  // 223: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	72,  // 224: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	59,  // 225: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	71,  // 226: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	59,  // 227: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	76,  // 228: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	78,  // 229: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	59,  // 230: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	59,  // 231: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	59,  // 232: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	62,  // 233: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	64,  // 234: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	81,  // 235: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	83,  // 236: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	81,  // 237: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	86,  // 238: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	79,  // 239: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	89,  // 240: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	79,  // 241: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	92,  // 242: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	59,  // 243: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	143, // 244: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	96,  // 245: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	99,  // 246: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	103, // 247: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	105, // 248: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	79,  // 249: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	108, // 250: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	110, // 251: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	111, // 252: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	114, // 253: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	116, // 254: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	111, // 255: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	111, // 256: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	111, // 257: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	111, // 258: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	121, // 259: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	124, // 260: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	126, // 261: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	129, // 262: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	111, // 263: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	132, // 264: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	133, // 265: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	136, // 266: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	133, // 267: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	142, // 268: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	133, // 269: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	140, // 270: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	145, // 271: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	143, // 272: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	143, // 273: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	149, // 274: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	151, // 275: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	153, // 276: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	155, // 277: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	159, // 278: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	161, // 279: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	163, // 280: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	166, // 281: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	169, // 282: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	172, // 283: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	175, // 284: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	177, // 285: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	199, // [199:286] is the sub-list for method output_type
-	112, // [112:199] is the sub-list for method input_type
-	112, // [112:112] is the sub-list for extension type_name
-	112, // [112:112] is the sub-list for extension extendee
-	0,   // [0:112] is the sub-list for field type_name
+	210, // 104: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	211, // 105: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	210, // 106: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	211, // 107: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	168, // 108: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	211, // 109: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	168, // 110: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	211, // 111: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	182, // 112: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	183, // 113: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	209, // 114: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	211, // 115: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	210, // 116: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	183, // 117: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	101, // 118: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	190, // 119: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	210, // 120: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	193, // 121: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	210, // 122: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	193, // 123: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	196, // 124: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	210, // 125: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	196, // 126: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	211, // 127: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	1,   // 128: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	8,   // 129: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	12,  // 130: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	13,  // 131: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	14,  // 132: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	19,  // 133: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	22,  // 134: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	24,  // 135: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	17,  // 136: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	26,  // 137: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	29,  // 138: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	30,  // 139: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	31,  // 140: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	33,  // 141: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	35,  // 142: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	37,  // 143: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	44,  // 144: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	40,  // 145: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	41,  // 146: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	45,  // 147: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	48,  // 148: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	50,  // 149: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	53,  // 150: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	54,  // 151: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	65,  // 152: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	69,  // 153: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	73,  // 154: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	70,  // 155: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	74,  // 156: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	75,  // 157: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	77,  // 158: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	66,  // 159: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	67,  // 160: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	68,  // 161: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	61,  // 162: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	63,  // 163: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	80,  // 164: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	82,  // 165: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	84,  // 166: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	85,  // 167: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	87,  // 168: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	88,  // 169: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	90,  // 170: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	91,  // 171: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	93,  // 172: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	94,  // 173: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	95,  // 174: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	98,  // 175: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	102, // 176: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	104, // 177: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	106, // 178: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	107, // 179: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	109, // 180: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	112, // 181: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	113, // 182: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	115, // 183: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	117, // 184: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	118, // 185: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	119, // 186: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	120, // 187: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	125, // 188: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	123, // 189: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	127, // 190: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	128, // 191: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	130, // 192: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	131, // 193: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	134, // 194: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	135, // 195: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	137, // 196: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	141, // 197: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	138, // 198: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	139, // 199: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	144, // 200: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	146, // 201: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	147, // 202: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	148, // 203: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	150, // 204: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	152, // 205: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	169, // 206: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	170, // 207: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	172, // 208: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	173, // 209: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	174, // 210: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	175, // 211: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	176, // 212: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	178, // 213: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	180, // 214: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	184, // 215: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	186, // 216: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	188, // 217: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	154, // 218: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	158, // 219: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	160, // 220: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	162, // 221: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	165, // 222: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	191, // 223: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	194, // 224: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	197, // 225: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	199, // 226: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	2,   // 227: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	9,   // 228: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	10,  // 229: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	10,  // 230: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	15,  // 231: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	20,  // 232: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	23,  // 233: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	25,  // 234: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	18,  // 235: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	27,  // 236: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	27,  // 237: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	27,  // 238: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	32,  // 239: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	34,  // 240: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	36,  // 241: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	38,  // 242: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	43,  // 243: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	38,  // 244: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	42,  // 245: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	46,  // 246: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	49,  // 247: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	51,  // 248: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	52,  // 249: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	55,  // 250: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	59,  // 251: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	72,  // 252: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	59,  // 253: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	71,  // 254: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	59,  // 255: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	76,  // 256: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	78,  // 257: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	59,  // 258: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	59,  // 259: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	59,  // 260: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	62,  // 261: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	64,  // 262: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	81,  // 263: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	83,  // 264: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	81,  // 265: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	86,  // 266: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	79,  // 267: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	89,  // 268: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	79,  // 269: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	92,  // 270: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	59,  // 271: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	143, // 272: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	96,  // 273: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	99,  // 274: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	103, // 275: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	105, // 276: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	79,  // 277: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	108, // 278: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	110, // 279: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	111, // 280: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	114, // 281: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	116, // 282: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	111, // 283: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	111, // 284: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	111, // 285: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	111, // 286: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	121, // 287: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	124, // 288: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	126, // 289: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	129, // 290: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	111, // 291: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	132, // 292: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	133, // 293: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	136, // 294: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	133, // 295: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	142, // 296: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	133, // 297: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	140, // 298: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	145, // 299: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	143, // 300: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	143, // 301: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	149, // 302: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	151, // 303: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	153, // 304: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	168, // 305: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	171, // 306: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	168, // 307: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	168, // 308: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	168, // 309: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	168, // 310: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	177, // 311: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	179, // 312: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	181, // 313: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	185, // 314: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	187, // 315: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	189, // 316: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	155, // 317: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	159, // 318: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	161, // 319: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	163, // 320: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	166, // 321: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	192, // 322: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	195, // 323: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	198, // 324: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	200, // 325: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	227, // [227:326] is the sub-list for method output_type
+	128, // [128:227] is the sub-list for method input_type
+	128, // [128:128] is the sub-list for extension type_name
+	128, // [128:128] is the sub-list for extension extendee
+	0,   // [0:128] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -13187,9 +14866,9 @@ func file_atoll_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   186,
+			NumMessages:   210,
 			NumExtensions: 0,
-			NumServices:   11,
+			NumServices:   12,
 		},
 		GoTypes:           file_atoll_proto_goTypes,
 		DependencyIndexes: file_atoll_proto_depIdxs,

@@ -5,7 +5,7 @@ package rbd
 func rbdVerbs() []rbdVerb {
 	const image, snap, imageOrSnap = "[IMAGE-SPEC]", "[SNAP-SPEC]", "[IMAGE-OR-SNAP-SPEC]"
 	const two = " [DEST-SPEC]"
-	noMirror := unsupported("versions are shipped with export-diff and import-diff")
+	noMirror := unsupported("between two Atoll clusters: atoll mirror")
 	noGroup := unsupported("one point in several volumes: atoll volume backup NAME NAME... --name VERSION")
 	noSchedule := unsupported("expired volumes are removed from the trash by themselves; versions: atoll volume schedule")
 	none := unsupported("")

@@ -165,7 +165,7 @@ func (f *Mounts) serveVisit(ctx context.Context, conn net.Conn, visit *route.Loc
 		case <-ctx.Done():
 		}
 	})
-	if o.Versions == nil && !strings.Contains(o.Name, "@") {
+	if o.Versions == nil && visit.Open != nil {
 		o.Versions = f.versions(o.Name, visit.Open)
 	}
 	o.Leaving = f.ctx.Done()

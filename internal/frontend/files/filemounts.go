@@ -227,7 +227,7 @@ func (f *Mounts) attach(ctx context.Context, m *fileMount, paused *fuse.Paused) 
 	var mount *fuse.Mount
 	if err == nil {
 		o := fuse.Options{Name: m.Name, Root: root, ReadOnly: r.ReadOnly, Flags: r.flags(), Place: f.place(m), Log: f.log}
-		if strings.Contains(m.Name, "@") {
+		if stay.Open == nil { // a version, or a mirror
 			o.ReadOnly = true
 		} else {
 			o.Versions = f.versions(m.Name, stay.Open)

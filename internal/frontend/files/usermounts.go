@@ -39,7 +39,7 @@ func (f *Mounts) openForUser(r *http.Request, name, path string) (*route.Local, 
 		visit.Leave()
 		return nil, o, err
 	}
-	if act == auth.Write {
+	if visit.Open != nil {
 		o.Versions = f.versions(name, visit.Open)
 		o.Versions.Open = func(ctx context.Context, number uint64) (*fs.FS, func(), error) { // the name may be another user's by now
 			version, _, err := f.env.Router.Open(ctx, request(r.Context(), fmt.Sprint(name, "@", number), auth.Read))

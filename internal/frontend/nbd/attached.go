@@ -39,6 +39,9 @@ func (s *Frontend) openAttached(ctx context.Context, r route.Request, forwarded 
 	switch {
 	case err != nil:
 		return nil, nbd.Info{}, err
+	case version == "" && local != nil && local.Open == nil: // a device that reconnects would get other data
+		local.Leave()
+		return nil, nbd.Info{}, mediaset.RefuseReceiving(local.Rec)
 	case version != "":
 		return local.Device, local.Info, nil
 	case remote != nil && forwarded:

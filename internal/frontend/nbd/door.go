@@ -164,9 +164,11 @@ func (d door) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, erro
 		if err != nil {
 			return nil, nbd.Info{}, explain(err)
 		}
-		info := nbd.Info{Name: rec.Name + strings.TrimPrefix(r.Name, vol), Description: mediaset.Describe(rec, 0)}
-		dev, err := d.s.followers.open(ctx, rec, info.Name)
-		return dev, info, err
+		if !mediaset.Mirrored(rec) {
+			info := nbd.Info{Name: rec.Name + strings.TrimPrefix(r.Name, vol), Description: mediaset.Describe(rec, 0)}
+			dev, err := d.s.followers.open(ctx, rec, info.Name)
+			return dev, info, err
+		}
 	}
 	local, remote, err := d.s.env.Router.Open(ctx, r)
 	switch {
@@ -174,7 +176,10 @@ func (d door) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, erro
 		return nil, nbd.Info{}, explain(err)
 	case remote != nil:
 		return nil, nbd.Info{}, fmt.Errorf("volume %q has its primary on server %s: %w", vol, remote.Process.Host, atoll.ErrFenced)
-	case version != "":
+	case version == "" && local.Open == nil && forwarded: // the other server's clients expect to write
+		local.Leave()
+		return nil, nbd.Info{}, mediaset.RefuseReceiving(local.Rec)
+	case local.Open == nil:
 		return local.Device, local.Info, nil
 	}
 	info := nbd.Info{Name: r.Name, Description: mediaset.Describe(local.Rec, 0)}

@@ -453,6 +453,10 @@ func (f *Follower) connect(ctx context.Context, fromRemote bool) (*Spot, error) 
 	if err != nil {
 		return nil, err
 	}
+	if owner == nil && local.Open == nil { // it was demoted
+		local.Leave()
+		return nil, mediaset.RefuseReceiving(local.Rec)
+	}
 	if owner == nil {
 		o := local.Open
 		at := &Spot{

@@ -163,7 +163,7 @@ func (s *Frontend) openForRedis(ctx context.Context, user, name string, create b
 	}
 	d := local.Tenant.(*db.DB)
 	opened := resp.Database{DB: d, Writer: !d.ReadOnly(), Leave: local.Leave}
-	if local.Open == nil {
+	if local.Open == nil && r.Action != auth.Write { // not a mirror, which is closed when it advances
 		opened.VersionOf = local.Rec.ID
 	}
 	return opened, nil

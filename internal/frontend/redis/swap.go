@@ -111,6 +111,9 @@ func (s *Frontend) trySwap(ctx context.Context, a, b route.Request) error {
 		return err
 	}
 	defer second.Leave()
+	if err := errors.Join(mediaset.RefuseReceiving(first.Rec), mediaset.RefuseReceiving(second.Rec)); err != nil {
+		return err
+	}
 	if first.Open == second.Open { // another swap came between the two
 		return mediaset.ErrMoved
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/dbtransfer"
 	"github.com/atollstore/atoll/internal/gateway/resp"
+	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/route"
 )
@@ -153,6 +154,9 @@ func (s *Frontend) openForTransfer(ctx context.Context, name, protocol string) (
 
 func (s *Frontend) importFiles(ctx context.Context, local *route.Local, q dbtransfer.Request, conn *dbtransfer.Conn) (dbtransfer.Result, error) {
 	var done resp.Imported
+	if err := mediaset.RefuseReceiving(local.Rec); err != nil {
+		return dbtransfer.Result{}, err
+	}
 	release, err := s.gateway.ReserveImport(ctx)
 	defer release()
 	if err == nil && !q.Overwrite { // before the database's clients are disturbed
@@ -199,7 +203,7 @@ func (s *Frontend) replace(ctx context.Context, user, name string, load func(*db
 		return resp.Database{}, err
 	}
 	d := local.Tenant.(*db.DB)
-	if load != nil {
+	if err = mediaset.RefuseReceiving(local.Rec); err == nil && load != nil {
 		d, err = s.env.Media.ImportDatabase(ctx, &local.Stay, load)
 	}
 	if err != nil {

@@ -62,4 +62,5 @@ type Info struct {
 	Size        int64
 	ReadOnly    bool
 	Epochs      Epochs // for an attachment (SessionOf)
+	Changing    bool   // another connection may get other data, so the client must use only one
 }

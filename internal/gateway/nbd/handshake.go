@@ -235,6 +235,9 @@ func (c *conn) transmissionFlags(info Info) uint16 {
 	if info.ReadOnly {
 		flags = flagsReadOnly
 	}
+	if info.Changing {
+		flags &^= flagMultiConn
+	}
 	if c.neg.structured {
 		flags |= flagDF
 	}

@@ -52,6 +52,8 @@ const (
 	TaskServiceName = "atoll.v1.TaskService"
 	// MountServiceName is the fully-qualified name of the MountService service.
 	MountServiceName = "atoll.v1.MountService"
+	// MirrorServiceName is the fully-qualified name of the MirrorService service.
+	MirrorServiceName = "atoll.v1.MirrorService"
 	// InsightServiceName is the fully-qualified name of the InsightService service.
 	InsightServiceName = "atoll.v1.InsightService"
 	// DemoServiceName is the fully-qualified name of the DemoService service.
@@ -278,6 +280,42 @@ const (
 	MountServiceUnmountProcedure = "/atoll.v1.MountService/Unmount"
 	// MountServiceListMountsProcedure is the fully-qualified name of the MountService's ListMounts RPC.
 	MountServiceListMountsProcedure = "/atoll.v1.MountService/ListMounts"
+	// MirrorServiceCreateMirrorProcedure is the fully-qualified name of the MirrorService's
+	// CreateMirror RPC.
+	MirrorServiceCreateMirrorProcedure = "/atoll.v1.MirrorService/CreateMirror"
+	// MirrorServiceListMirrorsProcedure is the fully-qualified name of the MirrorService's ListMirrors
+	// RPC.
+	MirrorServiceListMirrorsProcedure = "/atoll.v1.MirrorService/ListMirrors"
+	// MirrorServiceUpdateMirrorProcedure is the fully-qualified name of the MirrorService's
+	// UpdateMirror RPC.
+	MirrorServiceUpdateMirrorProcedure = "/atoll.v1.MirrorService/UpdateMirror"
+	// MirrorServiceSyncMirrorProcedure is the fully-qualified name of the MirrorService's SyncMirror
+	// RPC.
+	MirrorServiceSyncMirrorProcedure = "/atoll.v1.MirrorService/SyncMirror"
+	// MirrorServicePromoteMirrorProcedure is the fully-qualified name of the MirrorService's
+	// PromoteMirror RPC.
+	MirrorServicePromoteMirrorProcedure = "/atoll.v1.MirrorService/PromoteMirror"
+	// MirrorServiceDemoteMirrorProcedure is the fully-qualified name of the MirrorService's
+	// DemoteMirror RPC.
+	MirrorServiceDemoteMirrorProcedure = "/atoll.v1.MirrorService/DemoteMirror"
+	// MirrorServiceResyncMirrorProcedure is the fully-qualified name of the MirrorService's
+	// ResyncMirror RPC.
+	MirrorServiceResyncMirrorProcedure = "/atoll.v1.MirrorService/ResyncMirror"
+	// MirrorServiceRemoveMirrorProcedure is the fully-qualified name of the MirrorService's
+	// RemoveMirror RPC.
+	MirrorServiceRemoveMirrorProcedure = "/atoll.v1.MirrorService/RemoveMirror"
+	// MirrorServiceShareMirrorProcedure is the fully-qualified name of the MirrorService's ShareMirror
+	// RPC.
+	MirrorServiceShareMirrorProcedure = "/atoll.v1.MirrorService/ShareMirror"
+	// MirrorServiceExchangeMirrorProcedure is the fully-qualified name of the MirrorService's
+	// ExchangeMirror RPC.
+	MirrorServiceExchangeMirrorProcedure = "/atoll.v1.MirrorService/ExchangeMirror"
+	// MirrorServiceGetMirrorPagesProcedure is the fully-qualified name of the MirrorService's
+	// GetMirrorPages RPC.
+	MirrorServiceGetMirrorPagesProcedure = "/atoll.v1.MirrorService/GetMirrorPages"
+	// MirrorServiceStepMirrorProcedure is the fully-qualified name of the MirrorService's StepMirror
+	// RPC.
+	MirrorServiceStepMirrorProcedure = "/atoll.v1.MirrorService/StepMirror"
 	// InsightServiceGetHistoryProcedure is the fully-qualified name of the InsightService's GetHistory
 	// RPC.
 	InsightServiceGetHistoryProcedure = "/atoll.v1.InsightService/GetHistory"
@@ -2881,6 +2919,390 @@ func (UnimplementedMountServiceHandler) Unmount(context.Context, *connect.Reques
 
 func (UnimplementedMountServiceHandler) ListMounts(context.Context, *connect.Request[atollv1.ListMountsRequest]) (*connect.Response[atollv1.ListMountsResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MountService.ListMounts is not implemented"))
+}
+
+// MirrorServiceClient is a client for the atoll.v1.MirrorService service.
+type MirrorServiceClient interface {
+	// CreateMirror creates read-only media that follow those of a remote.
+	CreateMirror(context.Context, *connect.Request[atollv1.CreateMirrorRequest]) (*connect.Response[atollv1.Mirror], error)
+	// ListMirrors lists this cluster's side of its mirrors.
+	ListMirrors(context.Context, *connect.Request[atollv1.ListMirrorsRequest]) (*connect.Response[atollv1.ListMirrorsResponse], error)
+	// UpdateMirror changes how often this cluster follows.
+	UpdateMirror(context.Context, *connect.Request[atollv1.UpdateMirrorRequest]) (*connect.Response[atollv1.Mirror], error)
+	// SyncMirror returns when the follower has all that the source acknowledged before the call.
+	SyncMirror(context.Context, *connect.Request[atollv1.SyncMirrorRequest]) (*connect.Response[atollv1.Mirror], error)
+	// PromoteMirror makes a follower's media writable, after it has received the last
+	// changes of the demoted source.
+	PromoteMirror(context.Context, *connect.Request[atollv1.PromoteMirrorRequest]) (*connect.Response[atollv1.Mirror], error)
+	// DemoteMirror makes a source's media read-only. It follows the other cluster from then on.
+	DemoteMirror(context.Context, *connect.Request[atollv1.DemoteMirrorRequest]) (*connect.Response[atollv1.Mirror], error)
+	// ResyncMirror keeps the state of a follower that has diverged as a version of each
+	// medium, and follows the source again.
+	ResyncMirror(context.Context, *connect.Request[atollv1.ResyncMirrorRequest]) (*connect.Response[atollv1.ResyncMirrorResponse], error)
+	// RemoveMirror ends a mirror. Its media stay, writable.
+	RemoveMirror(context.Context, *connect.Request[atollv1.RemoveMirrorRequest]) (*connect.Response[atollv1.RemoveMirrorResponse], error)
+	// ShareMirror makes this cluster the source of a mirror. The follower calls it.
+	ShareMirror(context.Context, *connect.Request[atollv1.ShareMirrorRequest]) (*connect.Response[atollv1.ShareMirrorResponse], error)
+	// ExchangeMirror says which snapshots the calling cluster has, and returns the next one for it.
+	ExchangeMirror(context.Context, *connect.Request[atollv1.ExchangeMirrorRequest]) (*connect.Response[atollv1.ExchangeMirrorResponse], error)
+	// GetMirrorPages streams the raw pages in which a medium differs between two snapshots.
+	GetMirrorPages(context.Context, *connect.Request[atollv1.GetMirrorPagesRequest]) (*connect.ServerStreamForClient[atollv1.GetMirrorPagesResponse], error)
+	// StepMirror brings one medium in line with its mirror's record. Servers call it at the primary.
+	StepMirror(context.Context, *connect.Request[atollv1.StepMirrorRequest]) (*connect.Response[atollv1.StepMirrorResponse], error)
+}
+
+// NewMirrorServiceClient constructs a client for the atoll.v1.MirrorService service. By default, it
+// uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
+// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
+// connect.WithGRPCWeb() options.
+//
+// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
+// http://api.acme.com or https://acme.com/grpc).
+func NewMirrorServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) MirrorServiceClient {
+	baseURL = strings.TrimRight(baseURL, "/")
+	mirrorServiceMethods := atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods()
+	return &mirrorServiceClient{
+		createMirror: connect.NewClient[atollv1.CreateMirrorRequest, atollv1.Mirror](
+			httpClient,
+			baseURL+MirrorServiceCreateMirrorProcedure,
+			connect.WithSchema(mirrorServiceMethods.ByName("CreateMirror")),
+			connect.WithClientOptions(opts...),
+		),
+		listMirrors: connect.NewClient[atollv1.ListMirrorsRequest, atollv1.ListMirrorsResponse](
+			httpClient,
+			baseURL+MirrorServiceListMirrorsProcedure,
+			connect.WithSchema(mirrorServiceMethods.ByName("ListMirrors")),
+			connect.WithClientOptions(opts...),
+		),
+		updateMirror: connect.NewClient[atollv1.UpdateMirrorRequest, atollv1.Mirror](
+			httpClient,
+			baseURL+MirrorServiceUpdateMirrorProcedure,
+			connect.WithSchema(mirrorServiceMethods.ByName("UpdateMirror")),
+			connect.WithClientOptions(opts...),
+		),
+		syncMirror: connect.NewClient[atollv1.SyncMirrorRequest, atollv1.Mirror](
+			httpClient,
+			baseURL+MirrorServiceSyncMirrorProcedure,
+			connect.WithSchema(mirrorServiceMethods.ByName("SyncMirror")),
+			connect.WithClientOptions(opts...),
+		),
+		promoteMirror: connect.NewClient[atollv1.PromoteMirrorRequest, atollv1.Mirror](
+			httpClient,
+			baseURL+MirrorServicePromoteMirrorProcedure,
+			connect.WithSchema(mirrorServiceMethods.ByName("PromoteMirror")),
+			connect.WithClientOptions(opts...),
+		),
+		demoteMirror: connect.NewClient[atollv1.DemoteMirrorRequest, atollv1.Mirror](
+			httpClient,
+			baseURL+MirrorServiceDemoteMirrorProcedure,
+			connect.WithSchema(mirrorServiceMethods.ByName("DemoteMirror")),
+			connect.WithClientOptions(opts...),
+		),
+		resyncMirror: connect.NewClient[atollv1.ResyncMirrorRequest, atollv1.ResyncMirrorResponse](
+			httpClient,
+			baseURL+MirrorServiceResyncMirrorProcedure,
+			connect.WithSchema(mirrorServiceMethods.ByName("ResyncMirror")),
+			connect.WithClientOptions(opts...),
+		),
+		removeMirror: connect.NewClient[atollv1.RemoveMirrorRequest, atollv1.RemoveMirrorResponse](
+			httpClient,
+			baseURL+MirrorServiceRemoveMirrorProcedure,
+			connect.WithSchema(mirrorServiceMethods.ByName("RemoveMirror")),
+			connect.WithClientOptions(opts...),
+		),
+		shareMirror: connect.NewClient[atollv1.ShareMirrorRequest, atollv1.ShareMirrorResponse](
+			httpClient,
+			baseURL+MirrorServiceShareMirrorProcedure,
+			connect.WithSchema(mirrorServiceMethods.ByName("ShareMirror")),
+			connect.WithClientOptions(opts...),
+		),
+		exchangeMirror: connect.NewClient[atollv1.ExchangeMirrorRequest, atollv1.ExchangeMirrorResponse](
+			httpClient,
+			baseURL+MirrorServiceExchangeMirrorProcedure,
+			connect.WithSchema(mirrorServiceMethods.ByName("ExchangeMirror")),
+			connect.WithClientOptions(opts...),
+		),
+		getMirrorPages: connect.NewClient[atollv1.GetMirrorPagesRequest, atollv1.GetMirrorPagesResponse](
+			httpClient,
+			baseURL+MirrorServiceGetMirrorPagesProcedure,
+			connect.WithSchema(mirrorServiceMethods.ByName("GetMirrorPages")),
+			connect.WithClientOptions(opts...),
+		),
+		stepMirror: connect.NewClient[atollv1.StepMirrorRequest, atollv1.StepMirrorResponse](
+			httpClient,
+			baseURL+MirrorServiceStepMirrorProcedure,
+			connect.WithSchema(mirrorServiceMethods.ByName("StepMirror")),
+			connect.WithClientOptions(opts...),
+		),
+	}
+}
+
+// mirrorServiceClient implements MirrorServiceClient.
+type mirrorServiceClient struct {
+	createMirror   *connect.Client[atollv1.CreateMirrorRequest, atollv1.Mirror]
+	listMirrors    *connect.Client[atollv1.ListMirrorsRequest, atollv1.ListMirrorsResponse]
+	updateMirror   *connect.Client[atollv1.UpdateMirrorRequest, atollv1.Mirror]
+	syncMirror     *connect.Client[atollv1.SyncMirrorRequest, atollv1.Mirror]
+	promoteMirror  *connect.Client[atollv1.PromoteMirrorRequest, atollv1.Mirror]
+	demoteMirror   *connect.Client[atollv1.DemoteMirrorRequest, atollv1.Mirror]
+	resyncMirror   *connect.Client[atollv1.ResyncMirrorRequest, atollv1.ResyncMirrorResponse]
+	removeMirror   *connect.Client[atollv1.RemoveMirrorRequest, atollv1.RemoveMirrorResponse]
+	shareMirror    *connect.Client[atollv1.ShareMirrorRequest, atollv1.ShareMirrorResponse]
+	exchangeMirror *connect.Client[atollv1.ExchangeMirrorRequest, atollv1.ExchangeMirrorResponse]
+	getMirrorPages *connect.Client[atollv1.GetMirrorPagesRequest, atollv1.GetMirrorPagesResponse]
+	stepMirror     *connect.Client[atollv1.StepMirrorRequest, atollv1.StepMirrorResponse]
+}
+
+// CreateMirror calls atoll.v1.MirrorService.CreateMirror.
+func (c *mirrorServiceClient) CreateMirror(ctx context.Context, req *connect.Request[atollv1.CreateMirrorRequest]) (*connect.Response[atollv1.Mirror], error) {
+	return c.createMirror.CallUnary(ctx, req)
+}
+
+// ListMirrors calls atoll.v1.MirrorService.ListMirrors.
+func (c *mirrorServiceClient) ListMirrors(ctx context.Context, req *connect.Request[atollv1.ListMirrorsRequest]) (*connect.Response[atollv1.ListMirrorsResponse], error) {
+	return c.listMirrors.CallUnary(ctx, req)
+}
+
+// UpdateMirror calls atoll.v1.MirrorService.UpdateMirror.
+func (c *mirrorServiceClient) UpdateMirror(ctx context.Context, req *connect.Request[atollv1.UpdateMirrorRequest]) (*connect.Response[atollv1.Mirror], error) {
+	return c.updateMirror.CallUnary(ctx, req)
+}
+
+// SyncMirror calls atoll.v1.MirrorService.SyncMirror.
+func (c *mirrorServiceClient) SyncMirror(ctx context.Context, req *connect.Request[atollv1.SyncMirrorRequest]) (*connect.Response[atollv1.Mirror], error) {
+	return c.syncMirror.CallUnary(ctx, req)
+}
+
+// PromoteMirror calls atoll.v1.MirrorService.PromoteMirror.
+func (c *mirrorServiceClient) PromoteMirror(ctx context.Context, req *connect.Request[atollv1.PromoteMirrorRequest]) (*connect.Response[atollv1.Mirror], error) {
+	return c.promoteMirror.CallUnary(ctx, req)
+}
+
+// DemoteMirror calls atoll.v1.MirrorService.DemoteMirror.
+func (c *mirrorServiceClient) DemoteMirror(ctx context.Context, req *connect.Request[atollv1.DemoteMirrorRequest]) (*connect.Response[atollv1.Mirror], error) {
+	return c.demoteMirror.CallUnary(ctx, req)
+}
+
+// ResyncMirror calls atoll.v1.MirrorService.ResyncMirror.
+func (c *mirrorServiceClient) ResyncMirror(ctx context.Context, req *connect.Request[atollv1.ResyncMirrorRequest]) (*connect.Response[atollv1.ResyncMirrorResponse], error) {
+	return c.resyncMirror.CallUnary(ctx, req)
+}
+
+// RemoveMirror calls atoll.v1.MirrorService.RemoveMirror.
+func (c *mirrorServiceClient) RemoveMirror(ctx context.Context, req *connect.Request[atollv1.RemoveMirrorRequest]) (*connect.Response[atollv1.RemoveMirrorResponse], error) {
+	return c.removeMirror.CallUnary(ctx, req)
+}
+
+// ShareMirror calls atoll.v1.MirrorService.ShareMirror.
+func (c *mirrorServiceClient) ShareMirror(ctx context.Context, req *connect.Request[atollv1.ShareMirrorRequest]) (*connect.Response[atollv1.ShareMirrorResponse], error) {
+	return c.shareMirror.CallUnary(ctx, req)
+}
+
+// ExchangeMirror calls atoll.v1.MirrorService.ExchangeMirror.
+func (c *mirrorServiceClient) ExchangeMirror(ctx context.Context, req *connect.Request[atollv1.ExchangeMirrorRequest]) (*connect.Response[atollv1.ExchangeMirrorResponse], error) {
+	return c.exchangeMirror.CallUnary(ctx, req)
+}
+
+// GetMirrorPages calls atoll.v1.MirrorService.GetMirrorPages.
+func (c *mirrorServiceClient) GetMirrorPages(ctx context.Context, req *connect.Request[atollv1.GetMirrorPagesRequest]) (*connect.ServerStreamForClient[atollv1.GetMirrorPagesResponse], error) {
+	return c.getMirrorPages.CallServerStream(ctx, req)
+}
+
+// StepMirror calls atoll.v1.MirrorService.StepMirror.
+func (c *mirrorServiceClient) StepMirror(ctx context.Context, req *connect.Request[atollv1.StepMirrorRequest]) (*connect.Response[atollv1.StepMirrorResponse], error) {
+	return c.stepMirror.CallUnary(ctx, req)
+}
+
+// MirrorServiceHandler is an implementation of the atoll.v1.MirrorService service.
+type MirrorServiceHandler interface {
+	// CreateMirror creates read-only media that follow those of a remote.
+	CreateMirror(context.Context, *connect.Request[atollv1.CreateMirrorRequest]) (*connect.Response[atollv1.Mirror], error)
+	// ListMirrors lists this cluster's side of its mirrors.
+	ListMirrors(context.Context, *connect.Request[atollv1.ListMirrorsRequest]) (*connect.Response[atollv1.ListMirrorsResponse], error)
+	// UpdateMirror changes how often this cluster follows.
+	UpdateMirror(context.Context, *connect.Request[atollv1.UpdateMirrorRequest]) (*connect.Response[atollv1.Mirror], error)
+	// SyncMirror returns when the follower has all that the source acknowledged before the call.
+	SyncMirror(context.Context, *connect.Request[atollv1.SyncMirrorRequest]) (*connect.Response[atollv1.Mirror], error)
+	// PromoteMirror makes a follower's media writable, after it has received the last
+	// changes of the demoted source.
+	PromoteMirror(context.Context, *connect.Request[atollv1.PromoteMirrorRequest]) (*connect.Response[atollv1.Mirror], error)
+	// DemoteMirror makes a source's media read-only. It follows the other cluster from then on.
+	DemoteMirror(context.Context, *connect.Request[atollv1.DemoteMirrorRequest]) (*connect.Response[atollv1.Mirror], error)
+	// ResyncMirror keeps the state of a follower that has diverged as a version of each
+	// medium, and follows the source again.
+	ResyncMirror(context.Context, *connect.Request[atollv1.ResyncMirrorRequest]) (*connect.Response[atollv1.ResyncMirrorResponse], error)
+	// RemoveMirror ends a mirror. Its media stay, writable.
+	RemoveMirror(context.Context, *connect.Request[atollv1.RemoveMirrorRequest]) (*connect.Response[atollv1.RemoveMirrorResponse], error)
+	// ShareMirror makes this cluster the source of a mirror. The follower calls it.
+	ShareMirror(context.Context, *connect.Request[atollv1.ShareMirrorRequest]) (*connect.Response[atollv1.ShareMirrorResponse], error)
+	// ExchangeMirror says which snapshots the calling cluster has, and returns the next one for it.
+	ExchangeMirror(context.Context, *connect.Request[atollv1.ExchangeMirrorRequest]) (*connect.Response[atollv1.ExchangeMirrorResponse], error)
+	// GetMirrorPages streams the raw pages in which a medium differs between two snapshots.
+	GetMirrorPages(context.Context, *connect.Request[atollv1.GetMirrorPagesRequest], *connect.ServerStream[atollv1.GetMirrorPagesResponse]) error
+	// StepMirror brings one medium in line with its mirror's record. Servers call it at the primary.
+	StepMirror(context.Context, *connect.Request[atollv1.StepMirrorRequest]) (*connect.Response[atollv1.StepMirrorResponse], error)
+}
+
+// NewMirrorServiceHandler builds an HTTP handler from the service implementation. It returns the
+// path on which to mount the handler and the handler itself.
+//
+// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
+// and JSON codecs. They also support gzip compression.
+func NewMirrorServiceHandler(svc MirrorServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
+	mirrorServiceMethods := atollv1.File_atoll_proto.Services().ByName("MirrorService").Methods()
+	mirrorServiceCreateMirrorHandler := connect.NewUnaryHandler(
+		MirrorServiceCreateMirrorProcedure,
+		svc.CreateMirror,
+		connect.WithSchema(mirrorServiceMethods.ByName("CreateMirror")),
+		connect.WithHandlerOptions(opts...),
+	)
+	mirrorServiceListMirrorsHandler := connect.NewUnaryHandler(
+		MirrorServiceListMirrorsProcedure,
+		svc.ListMirrors,
+		connect.WithSchema(mirrorServiceMethods.ByName("ListMirrors")),
+		connect.WithHandlerOptions(opts...),
+	)
+	mirrorServiceUpdateMirrorHandler := connect.NewUnaryHandler(
+		MirrorServiceUpdateMirrorProcedure,
+		svc.UpdateMirror,
+		connect.WithSchema(mirrorServiceMethods.ByName("UpdateMirror")),
+		connect.WithHandlerOptions(opts...),
+	)
+	mirrorServiceSyncMirrorHandler := connect.NewUnaryHandler(
+		MirrorServiceSyncMirrorProcedure,
+		svc.SyncMirror,
+		connect.WithSchema(mirrorServiceMethods.ByName("SyncMirror")),
+		connect.WithHandlerOptions(opts...),
+	)
+	mirrorServicePromoteMirrorHandler := connect.NewUnaryHandler(
+		MirrorServicePromoteMirrorProcedure,
+		svc.PromoteMirror,
+		connect.WithSchema(mirrorServiceMethods.ByName("PromoteMirror")),
+		connect.WithHandlerOptions(opts...),
+	)
+	mirrorServiceDemoteMirrorHandler := connect.NewUnaryHandler(
+		MirrorServiceDemoteMirrorProcedure,
+		svc.DemoteMirror,
+		connect.WithSchema(mirrorServiceMethods.ByName("DemoteMirror")),
+		connect.WithHandlerOptions(opts...),
+	)
+	mirrorServiceResyncMirrorHandler := connect.NewUnaryHandler(
+		MirrorServiceResyncMirrorProcedure,
+		svc.ResyncMirror,
+		connect.WithSchema(mirrorServiceMethods.ByName("ResyncMirror")),
+		connect.WithHandlerOptions(opts...),
+	)
+	mirrorServiceRemoveMirrorHandler := connect.NewUnaryHandler(
+		MirrorServiceRemoveMirrorProcedure,
+		svc.RemoveMirror,
+		connect.WithSchema(mirrorServiceMethods.ByName("RemoveMirror")),
+		connect.WithHandlerOptions(opts...),
+	)
+	mirrorServiceShareMirrorHandler := connect.NewUnaryHandler(
+		MirrorServiceShareMirrorProcedure,
+		svc.ShareMirror,
+		connect.WithSchema(mirrorServiceMethods.ByName("ShareMirror")),
+		connect.WithHandlerOptions(opts...),
+	)
+	mirrorServiceExchangeMirrorHandler := connect.NewUnaryHandler(
+		MirrorServiceExchangeMirrorProcedure,
+		svc.ExchangeMirror,
+		connect.WithSchema(mirrorServiceMethods.ByName("ExchangeMirror")),
+		connect.WithHandlerOptions(opts...),
+	)
+	mirrorServiceGetMirrorPagesHandler := connect.NewServerStreamHandler(
+		MirrorServiceGetMirrorPagesProcedure,
+		svc.GetMirrorPages,
+		connect.WithSchema(mirrorServiceMethods.ByName("GetMirrorPages")),
+		connect.WithHandlerOptions(opts...),
+	)
+	mirrorServiceStepMirrorHandler := connect.NewUnaryHandler(
+		MirrorServiceStepMirrorProcedure,
+		svc.StepMirror,
+		connect.WithSchema(mirrorServiceMethods.ByName("StepMirror")),
+		connect.WithHandlerOptions(opts...),
+	)
+	return "/atoll.v1.MirrorService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case MirrorServiceCreateMirrorProcedure:
+			mirrorServiceCreateMirrorHandler.ServeHTTP(w, r)
+		case MirrorServiceListMirrorsProcedure:
+			mirrorServiceListMirrorsHandler.ServeHTTP(w, r)
+		case MirrorServiceUpdateMirrorProcedure:
+			mirrorServiceUpdateMirrorHandler.ServeHTTP(w, r)
+		case MirrorServiceSyncMirrorProcedure:
+			mirrorServiceSyncMirrorHandler.ServeHTTP(w, r)
+		case MirrorServicePromoteMirrorProcedure:
+			mirrorServicePromoteMirrorHandler.ServeHTTP(w, r)
+		case MirrorServiceDemoteMirrorProcedure:
+			mirrorServiceDemoteMirrorHandler.ServeHTTP(w, r)
+		case MirrorServiceResyncMirrorProcedure:
+			mirrorServiceResyncMirrorHandler.ServeHTTP(w, r)
+		case MirrorServiceRemoveMirrorProcedure:
+			mirrorServiceRemoveMirrorHandler.ServeHTTP(w, r)
+		case MirrorServiceShareMirrorProcedure:
+			mirrorServiceShareMirrorHandler.ServeHTTP(w, r)
+		case MirrorServiceExchangeMirrorProcedure:
+			mirrorServiceExchangeMirrorHandler.ServeHTTP(w, r)
+		case MirrorServiceGetMirrorPagesProcedure:
+			mirrorServiceGetMirrorPagesHandler.ServeHTTP(w, r)
+		case MirrorServiceStepMirrorProcedure:
+			mirrorServiceStepMirrorHandler.ServeHTTP(w, r)
+		default:
+			http.NotFound(w, r)
+		}
+	})
+}
+
+// UnimplementedMirrorServiceHandler returns CodeUnimplemented from all methods.
+type UnimplementedMirrorServiceHandler struct{}
+
+func (UnimplementedMirrorServiceHandler) CreateMirror(context.Context, *connect.Request[atollv1.CreateMirrorRequest]) (*connect.Response[atollv1.Mirror], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.CreateMirror is not implemented"))
+}
+
+func (UnimplementedMirrorServiceHandler) ListMirrors(context.Context, *connect.Request[atollv1.ListMirrorsRequest]) (*connect.Response[atollv1.ListMirrorsResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.ListMirrors is not implemented"))
+}
+
+func (UnimplementedMirrorServiceHandler) UpdateMirror(context.Context, *connect.Request[atollv1.UpdateMirrorRequest]) (*connect.Response[atollv1.Mirror], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.UpdateMirror is not implemented"))
+}
+
+func (UnimplementedMirrorServiceHandler) SyncMirror(context.Context, *connect.Request[atollv1.SyncMirrorRequest]) (*connect.Response[atollv1.Mirror], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.SyncMirror is not implemented"))
+}
+
+func (UnimplementedMirrorServiceHandler) PromoteMirror(context.Context, *connect.Request[atollv1.PromoteMirrorRequest]) (*connect.Response[atollv1.Mirror], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.PromoteMirror is not implemented"))
+}
+
+func (UnimplementedMirrorServiceHandler) DemoteMirror(context.Context, *connect.Request[atollv1.DemoteMirrorRequest]) (*connect.Response[atollv1.Mirror], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.DemoteMirror is not implemented"))
+}
+
+func (UnimplementedMirrorServiceHandler) ResyncMirror(context.Context, *connect.Request[atollv1.ResyncMirrorRequest]) (*connect.Response[atollv1.ResyncMirrorResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.ResyncMirror is not implemented"))
+}
+
+func (UnimplementedMirrorServiceHandler) RemoveMirror(context.Context, *connect.Request[atollv1.RemoveMirrorRequest]) (*connect.Response[atollv1.RemoveMirrorResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.RemoveMirror is not implemented"))
+}
+
+func (UnimplementedMirrorServiceHandler) ShareMirror(context.Context, *connect.Request[atollv1.ShareMirrorRequest]) (*connect.Response[atollv1.ShareMirrorResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.ShareMirror is not implemented"))
+}
+
+func (UnimplementedMirrorServiceHandler) ExchangeMirror(context.Context, *connect.Request[atollv1.ExchangeMirrorRequest]) (*connect.Response[atollv1.ExchangeMirrorResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.ExchangeMirror is not implemented"))
+}
+
+func (UnimplementedMirrorServiceHandler) GetMirrorPages(context.Context, *connect.Request[atollv1.GetMirrorPagesRequest], *connect.ServerStream[atollv1.GetMirrorPagesResponse]) error {
+	return connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.GetMirrorPages is not implemented"))
+}
+
+func (UnimplementedMirrorServiceHandler) StepMirror(context.Context, *connect.Request[atollv1.StepMirrorRequest]) (*connect.Response[atollv1.StepMirrorResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.MirrorService.StepMirror is not implemented"))
 }
 
 // InsightServiceClient is a client for the atoll.v1.InsightService service.

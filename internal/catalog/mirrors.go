@@ -1,0 +1,185 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+const mirrorPrefix = remotesPrefix + "mirror/"
+
+// Limits of mirrors. Every server keeps all their records in memory.
+const (
+	MaxMirrors     = 256
+	MaxMirrorMedia = 64 // of one mirror
+)
+
+// MirrorRole is the part that a cluster has in a mirror.
+type MirrorRole string
+
+// The roles. The last three last as long as the command that sets them.
+const (
+	MirrorSource    MirrorRole = "source"   // its media are writable
+	MirrorFollower  MirrorRole = "follower" // its media are read-only, at the current snapshot
+	MirrorPromoting MirrorRole = "promoting"
+	MirrorDemoting  MirrorRole = "demoting"
+	MirrorRemoving  MirrorRole = "removing"
+)
+
+// Mirror is this cluster's side of a group of media that two clusters have.
+type Mirror struct {
+	Name     string        `json:"name"`
+	ID       string        `json:"id"`   // the same in both clusters
+	Peer     string        `json:"peer"` // the other cluster's ID
+	Interval time.Duration `json:"interval"`
+	// Media are in the same order in both clusters, and never change.
+	Media []atoll.MediumID `json:"media"`
+
+	Role  MirrorRole `json:"role"`
+	Since time.Time  `json:"since"` // it has that role
+	// Command identifies the command that is changing the role, and Process runs it.
+	Command string     `json:"command,omitempty"`
+	Process atoll.UUID `json:"process,omitzero"`
+	// Discard says, while the mirror is being removed, that the working states may hold part of a transfer.
+	Discard bool `json:"discard,omitempty"`
+
+	// Snapshots are those that all media have, oldest first. Each grew from the one before.
+	Snapshots []MirrorSnapshot `json:"snapshots,omitempty"`
+	// Pending is the snapshot that is being made or received.
+	Pending *PendingSnapshot `json:"pending,omitempty"`
+
+	// Diverged says that the current snapshot has changes that the source lacks. Kept is the ID of
+	// a snapshot that the operator has had saved, and that the source's may replace.
+	Diverged bool   `json:"diverged,omitempty"`
+	Kept     string `json:"kept,omitempty"`
+
+	// Copied is the time of the newest snapshot that both clusters have had; Bytes were received for it.
+	Copied time.Time `json:"copied,omitzero"`
+	Bytes  int64     `json:"bytes,omitempty"`
+	// Error is why the last attempt to follow failed, and Hint what to do.
+	Error string `json:"error,omitempty"`
+	Hint  string `json:"hint,omitempty"`
+}
+
+// MirrorSnapshot is a version of each medium of a mirror, all of one moment.
+type MirrorSnapshot struct {
+	ID       string    `json:"id"` // the same in both clusters
+	Time     time.Time `json:"time"`
+	Versions []uint64  `json:"versions,omitempty"` // their numbers in this cluster
+}
+
+// PendingSnapshot is a snapshot that not all media have yet.
+type PendingSnapshot struct {
+	ID   string    `json:"id"`
+	Time time.Time `json:"time"`
+	// Base is the snapshot from which a follower receives the differences; empty for all data.
+	Base     string           `json:"base,omitempty"`
+	Progress []MirrorProgress `json:"progress,omitempty"` // of each medium
+}
+
+// MirrorProgress says how much of a pending snapshot a medium has durably.
+type MirrorProgress struct {
+	Offset int64       `json:"offset,omitempty"` // all pages before it
+	Bytes  int64       `json:"bytes,omitempty"`
+	Epoch  atoll.Epoch `json:"epoch,omitempty"` // of the only primary that may advance it
+}
+
+// Current returns the newest snapshot, or the zero one.
+func (m Mirror) Current() MirrorSnapshot {
+	if len(m.Snapshots) == 0 {
+		return MirrorSnapshot{}
+	}
+	return m.Snapshots[len(m.Snapshots)-1]
+}
+
+// Snapshot returns the snapshot with an ID, or the zero one.
+func (m Mirror) Snapshot(id string) MirrorSnapshot {
+	if i := slices.IndexFunc(m.Snapshots, func(s MirrorSnapshot) bool { return s.ID == id }); i >= 0 {
+		return m.Snapshots[i]
+	}
+	return MirrorSnapshot{}
+}
+
+// VersionOf returns the number of a medium's version in a snapshot, or 0.
+func (m Mirror) VersionOf(s MirrorSnapshot, id atoll.MediumID) uint64 {
+	if i := slices.Index(m.Media, id); i >= 0 && i < len(s.Versions) {
+		return s.Versions[i]
+	}
+	return 0
+}
+
+// MirrorOf returns the mirror that a medium belongs to, in any role.
+func (s *State) MirrorOf(id atoll.MediumID) (Mirror, bool) {
+	for _, m := range s.Mirrors {
+		if slices.Contains(m.Media, id) {
+			return m, true
+		}
+	}
+	return Mirror{}, false
+}
+
+// ValidateMirrorName is ErrInvalid for what cannot be the name of a mirror.
+func ValidateMirrorName(name string) error {
+	if !remoteName.MatchString(name) {
+		return fmt.Errorf(`mirror name %.80q: want 1 to 63 letters, digits, ".", "_" and "-", beginning with a letter or digit: %w`, name, atoll.ErrInvalid)
+	}
+	return nil
+}
+
+// AddMirror records a mirror. ErrExist if its name is taken, ErrVersion below LevelMirrors.
+func (c *Catalog) AddMirror(ctx context.Context, m Mirror) error {
+	if err := ValidateMirrorName(m.Name); err != nil {
+		return err
+	}
+	_, err := changeRecord(ctx, c, mirrorPrefix+m.Name, nil, func(old *Mirror, found bool) (bool, error) {
+		switch st := c.State(); {
+		case found:
+			return false, atoll.ErrExist
+		case st.Cluster.Level < LevelMirrors:
+			return false, fmt.Errorf("it needs format level %d, and the cluster has %d; upgrade all its servers: %w", LevelMirrors, st.Cluster.Level, atoll.ErrVersion)
+		case len(st.Mirrors) >= MaxMirrors:
+			return false, fmt.Errorf("a cluster can have %d: %w", MaxMirrors, atoll.ErrTooLarge)
+		}
+		*old = m
+		return true, nil
+	})
+	if err != nil {
+		return fmt.Errorf("create mirror %q: %w", m.Name, err)
+	}
+	return nil
+}
+
+// Mirror reads a mirror's record, which State may not show yet. ErrNotExist.
+func (c *Catalog) Mirror(ctx context.Context, name string) (m Mirror, err error) {
+	if err := ValidateMirrorName(name); err != nil {
+		return m, err
+	}
+	if err := c.readRecord(ctx, mirrorPrefix+name, &m); err != nil {
+		return m, fmt.Errorf("mirror %q: %w", name, err)
+	}
+	return m, nil
+}
+
+// UpdateMirror changes the mirror that has the name and ID of m, unless change fails or changes
+// nothing, and returns it. change may run more than once. ErrNotExist.
+func (c *Catalog) UpdateMirror(ctx context.Context, m Mirror, change func(*Mirror) error) (Mirror, error) {
+	return changeRecord(ctx, c, mirrorPrefix+m.Name, nil, func(now *Mirror, found bool) (bool, error) {
+		if !found || now.ID != m.ID {
+			return false, fmt.Errorf("mirror %q: %w", m.Name, atoll.ErrNotExist)
+		}
+		before := encode("", now)
+		err := change(now)
+		if len(now.Error) > 2*maxProblemText || len(now.Hint) > 2*maxProblemText {
+			now.Error, now.Hint = cutText(now.Error), cutText(now.Hint)
+		}
+		return !slices.Equal(before, encode("", now)), err
+	})
+}
+
+// RemoveMirror forgets a mirror. One that is not there is no error.
+func (c *Catalog) RemoveMirror(ctx context.Context, name string) error {
+	return c.removeRecord(ctx, mirrorPrefix+name)
+}

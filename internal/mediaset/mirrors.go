@@ -1,0 +1,226 @@
+package mediaset
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// Whoever names a mirrored medium without a version reads the version of its mirror's current
+// snapshot. One catalog record has those of all media of the mirror, so they advance together.
+
+// PropMirrorSnapshot is the property of the hidden versions that mirrors make: the snapshot's ID.
+const PropMirrorSnapshot = "atoll.mirror-snapshot"
+
+// maxMirrorRaces is how often a reader looks again because a newer snapshot has replaced its own.
+const maxMirrorRaces = 4
+
+// Mirrored reports whether a medium is read-only because it follows another cluster.
+func Mirrored(rec catalog.Medium) bool { return settings.Mirror.Of(rec) != "" }
+
+// MirrorVersion returns the number of the version that readers of a mirrored medium get.
+func (v *Set) MirrorVersion(ctx context.Context, rec catalog.Medium) (uint64, error) {
+	m, err := v.cat.Mirror(ctx, settings.Mirror.Of(rec))
+	if errors.Is(err, atoll.ErrNotExist) { // not that kind: some gateways would create the medium
+		return 0, api.WithHint(fmt.Errorf("%s belongs to no mirror and has no data: %w", Called(rec), atoll.ErrUnavailable), "remove it")
+	}
+	if err != nil {
+		return 0, err
+	}
+	hint := fmt.Sprintf("retry; %q shows how far it is", "atoll mirror ls "+m.Name)
+	if m.Role != catalog.MirrorFollower && m.Role != catalog.MirrorPromoting {
+		return 0, api.WithHint(fmt.Errorf("%s is changing its role in mirror %q: %w", Called(rec), m.Name, atoll.ErrBusy), hint)
+	}
+	number := m.VersionOf(m.Current(), rec.ID)
+	if number == 0 {
+		return 0, api.WithHint(fmt.Errorf("%s has not received its first version yet: %w", Called(rec), atoll.ErrBusy), hint)
+	}
+	return number, nil
+}
+
+// AtMirrorVersion calls open with the result of MirrorVersion, and again if that was replaced meanwhile.
+func AtMirrorVersion[T any](ctx context.Context, v *Set, rec catalog.Medium, open func(number uint64) (T, error)) (out T, err error) {
+	for range maxMirrorRaces {
+		var number uint64
+		if number, err = v.MirrorVersion(ctx, rec); err != nil {
+			return out, err
+		}
+		if out, err = open(number); !errors.Is(err, atoll.ErrNotExist) {
+			return out, err
+		}
+	}
+	return out, fmt.Errorf("the current version of %s is missing: %v: %w", Called(rec), err, atoll.ErrUnavailable)
+}
+
+// visitMirror begins a stay with the current version of a mirrored file system or database.
+func (v *Set) visitMirror(ctx context.Context, rec catalog.Medium) (*Stay, error) {
+	return AtMirrorVersion(ctx, v, rec, func(number uint64) (*Stay, error) {
+		return v.VisitRecord(ctx, rec, strconv.FormatUint(number, 10))
+	})
+}
+
+// FollowMirror begins a stay with the current version of a mirrored file system or database, which
+// ends when that is replaced or promoted. It is for gateways that then open the medium again.
+func (v *Set) FollowMirror(ctx context.Context, rec catalog.Medium) (*Stay, error) {
+	return AtMirrorVersion(ctx, v, rec, func(number uint64) (*Stay, error) {
+		w, err := v.openUnshared(ctx, rec, number)
+		if err != nil {
+			return nil, err
+		}
+		watching, left := context.WithCancel(v.opening)
+		v.wg.Go(func() {
+			if v.awaitReplaced(watching, rec, number) {
+				ctx, cancel := context.WithTimeout(v.closing, CloseTimeout)
+				defer cancel()
+				_ = w.inside.close(ctx) // a version has nothing to write
+			}
+		})
+		return newStay(&w.inside, rec, rec.Name, sync.OnceFunc(func() {
+			left()
+			v.Release(w.dev)
+		}))
+	})
+}
+
+// openUnshared opens a version for one user, who may close what lies in it.
+func (v *Set) openUnshared(ctx context.Context, rec catalog.Medium, number uint64) (*openView, error) {
+	view, err := medium.OpenView(ctx, v.MediumOptions(), rec.ID, medium.VersionSpec{Number: number})
+	if err != nil {
+		return nil, err
+	}
+	w, err := v.newView(ctx, viewKey{rec.ID, number}, view)
+	if err != nil {
+		return nil, errors.Join(err, view.Close(ctx))
+	}
+	v.mu.Lock()
+	closed := v.mu.closed
+	if !closed {
+		w.refs, v.mu.viewed[w.dev] = 1, w
+	}
+	v.mu.Unlock()
+	if closed {
+		return nil, errors.Join(fmt.Errorf("open %s: %w", Called(rec), atoll.ErrClosed), v.endView(w))
+	}
+	return w, nil
+}
+
+// awaitReplaced returns true when a version is not the one to read any more, and false when ctx ends.
+func (v *Set) awaitReplaced(ctx context.Context, rec catalog.Medium, number uint64) bool {
+	for {
+		changed := v.cat.Changed()
+		m := v.cat.State().Mirrors[settings.Mirror.Of(rec)]
+		if m.Role != catalog.MirrorFollower || m.VersionOf(m.Current(), rec.ID) != number {
+			// The state may be older than the record that gave the number.
+			if now, err := v.MirrorVersion(ctx, rec); ctx.Err() == nil && (err != nil || now != number) {
+				return true
+			}
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// AdmitToVersions is Admit for what leaves the working state alone, and so is allowed in a mirror.
+func (v *Set) AdmitToVersions(o *Handle) error {
+	if Mirrored(o.Medium.Info()) {
+		return nil
+	}
+	return v.Admit(o, "")
+}
+
+// MakeMirrored closes a medium's working state to clients, with all that they were acknowledged.
+// A volume must have none (ErrBusy).
+func (v *Set) MakeMirrored(ctx context.Context, o *Handle, mirror string) error {
+	if Mirrored(o.Medium.Info()) {
+		return nil
+	}
+	if err := o.claimPages(); err != nil {
+		return err
+	}
+	defer o.pagesClaimed.Store(false)
+	s, err := v.isolateAny(ctx, o)
+	if s == nil {
+		return err
+	}
+	if err == nil {
+		err = o.writers.change(ctx, func() error { // so that no client replays an earlier write
+			if err := o.Volume.Flush(ctx); err != nil {
+				return err
+			}
+			return o.Medium.Update(ctx, func(m *catalog.Medium) { settings.Mirror.Set(m, mirror) })
+		})
+	}
+	if err != nil {
+		v.Drop(o) // the next open goes by the record
+		return err
+	}
+	v.Unclaim(o, s)
+	return nil
+}
+
+// DiscardReceived makes the working state of a mirrored medium that of a version.
+func (v *Set) DiscardReceived(ctx context.Context, o *Handle, number uint64) error {
+	if !Mirrored(o.Medium.Info()) {
+		return nil
+	}
+	if err := o.claimPages(); err != nil {
+		return err
+	}
+	defer o.pagesClaimed.Store(false)
+	version, err := Resolve(o, medium.VersionSpec{Number: number})
+	if err == nil {
+		err = o.resetTo(ctx, number)
+	}
+	if size := version.Props[propImageSize]; err == nil && size != o.Medium.Info().Props[propImageSize] {
+		err = o.Medium.Update(ctx, func(m *catalog.Medium) { setImageSize(m, size) })
+	}
+	return err
+}
+
+// MakeWritable opens the working state of a mirrored medium to clients, as it is.
+func (v *Set) MakeWritable(ctx context.Context, o *Handle) error {
+	if !Mirrored(o.Medium.Info()) {
+		return nil
+	}
+	if err := o.claimPages(); err != nil {
+		return err
+	}
+	defer o.pagesClaimed.Store(false)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), CloseTimeout)
+	defer cancel()
+	if err := o.Medium.Update(ctx, func(m *catalog.Medium) { settings.Mirror.Set(m, "") }); err != nil {
+		v.Drop(o) // the next open goes by the record
+		return err
+	}
+	v.resume(ctx, o)
+	return nil
+}
+
+// SnapshotProps returns the properties of the version that a medium gets for a mirror's snapshot.
+func SnapshotProps(rec catalog.Medium, snapshot string) map[string]string {
+	props := map[string]string{PropMirrorSnapshot: snapshot}
+	if size := rec.Props[propImageSize]; size != "" {
+		props[propImageSize] = size
+	}
+	return props
+}
+
+// LayoutOf returns the layout of a medium's working state.
+func (v *Set) LayoutOf(rec catalog.Medium) Layout {
+	l := Layout{Kind: rec.Kind, Size: rec.Size, Level: v.cat.State().Cluster.Level}
+	if rec.Kind == catalog.KindDB {
+		l.Keyspace = settings.Of(rec).Keyspace
+	}
+	return l
+}

@@ -1,0 +1,26 @@
+// Package mirror keeps groups of media in step between two clusters.
+//
+// Each cluster has a record of the mirror (catalog.Mirror) with its role and its snapshots. A
+// snapshot is a hidden version of each medium; its random ID names the same bytes in both
+// clusters. The follower does the work: it tells the other cluster which snapshots it has, gets
+// the newest common one and a newer one (source.go), receives the pages in which they differ
+// (receive.go), and publishes the new one by a single change of its record (follow.go).
+//
+// The leader runs that at the mirror's interval (run.go); commands run it too, at any server.
+// Nothing relies on there being only one of them: each decision is a compare-and-set of the record,
+// and each medium is changed at its primary, one step at a time, by what the record says then (step.go).
+//
+// # Invariants
+//
+//	MR1  A snapshot enters the record only when every medium has its version, durably. Its ID is in
+//	    the record, as the pending one, before the first of them is made.
+//	MR2  A source makes a snapshot only when the follower has its newest, and drops only those older
+//	    than one that the follower has. So they always have one in common, and few exist.
+//	MR3  A follower replaces its current snapshot only by one that grew from the same bytes, or after
+//	    the operator has had it saved as visible versions.
+//	MR4  A follower's working states are reset to its current snapshot before they become writable.
+//	    Those of a source are never reset.
+//	MR5  Without force, a cluster becomes the source only if the other was a follower after this one
+//	    had ceased to be one, and had no snapshot that this one lacks.
+//	MR6  Progress counts only from the medium's newest primary that has begun to receive.
+package mirror

@@ -1,0 +1,201 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// maxRounds bounds how many snapshots one sync receives before it gets one that was made for it.
+const maxRounds = 8
+
+// SyncMirror implements api.Mirrors.
+func (g *Manager) SyncMirror(ctx context.Context, r *atollv1.SyncMirrorRequest) (*atollv1.Mirror, error) {
+	m, err := g.find(ctx, r.Name, "")
+	if err == nil {
+		err = g.sync(ctx, m)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return g.describeNow(ctx, m)
+}
+
+// sync brings a follower up to date with all that the other cluster had when it was called, and records the outcome.
+func (g *Manager) sync(ctx context.Context, m catalog.Mirror) error {
+	if err := requireFollower(m); err != nil {
+		return err
+	}
+	p, err := g.peerOf(m)
+	if err == nil {
+		defer p.close()
+		err = g.catchUp(ctx, m, p)
+	}
+	g.recordOutcome(ctx, m, err)
+	return err
+}
+
+// recordOutcome notes how an attempt ended, unless it was called off or the role has changed since.
+func (g *Manager) recordOutcome(ctx context.Context, m catalog.Mirror, outcome error) {
+	if ctx.Err() != nil {
+		return
+	}
+	_, err := g.cat.UpdateMirror(ctx, m, func(now *catalog.Mirror) error {
+		if now.Role != m.Role || !now.Since.Equal(m.Since) {
+			return nil
+		}
+		now.Error, now.Hint = "", api.Hint(outcome)
+		if outcome != nil {
+			now.Error = outcome.Error()
+		}
+		return nil
+	})
+	if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+		g.log.Warn("state of a mirror not recorded", "mirror", m.Name, "err", err)
+	}
+}
+
+func (g *Manager) catchUp(ctx context.Context, m catalog.Mirror, p *peer) (err error) {
+	for range maxRounds {
+		if m, err = g.find(ctx, m.Name, m.ID); err != nil {
+			return err
+		}
+		if err := requireFollower(m); err != nil {
+			return err
+		}
+		offer, err := p.exchange(ctx, m, true)
+		if err != nil {
+			return err
+		}
+		if !worthReceiving(m, offer) {
+			return nil
+		}
+		if err := g.accept(ctx, m, offer); err != nil {
+			// Another server may have received it, or a later one.
+			if now, _ := g.find(ctx, m.Name, m.ID); now.ID != m.ID || now.Current().ID == m.Current().ID {
+				return err
+			}
+		}
+		if offer.Fresh { // else the next round says it
+			if m, err = g.find(ctx, m.Name, m.ID); err == nil {
+				_, err = p.exchange(ctx, m, false) // so that the source drops the base
+			}
+			return err
+		}
+	}
+	return fmt.Errorf("mirror %q keeps changing: %w", m.Name, atoll.ErrConflict)
+}
+
+// exchange tells the other cluster which snapshots this one has.
+func (p *peer) exchange(ctx context.Context, m catalog.Mirror, advance bool) (*atollv1.ExchangeMirrorResponse, error) {
+	q := &atollv1.ExchangeMirrorRequest{Name: m.Name, Id: m.ID, Advance: advance, Interval: durationpb.New(m.Interval)}
+	for _, s := range m.Snapshots {
+		q.Have = append(q.Have, s.ID)
+	}
+	offer, err := ask(ctx, p, mirrorClient.ExchangeMirror, q)
+	if err != nil {
+		return nil, p.explainMissing(m, err)
+	}
+	if offer.Newest != "" && (!validID(offer.Newest) || !offer.Time.IsValid()) || offer.Base != "" && !slices.Contains(q.Have, offer.Base) {
+		return nil, p.named(fmt.Errorf("it offers snapshot %.40q on base %.40q: %w", offer.Newest, offer.Base, atoll.ErrInvalid))
+	}
+	return offer, nil
+}
+
+// worthReceiving reports whether the other cluster has something for a follower. One that is not
+// the source has only if it is ahead, or the operator has chosen it.
+func worthReceiving(m catalog.Mirror, offer *atollv1.ExchangeMirrorResponse) bool {
+	if offer.Newest == "" || offer.Newest == offer.Base {
+		return false
+	}
+	return offer.Role == string(catalog.MirrorSource) || offer.Base == m.Current().ID || m.Kept != "" && m.Kept == m.Current().ID
+}
+
+// accept receives an offered snapshot and publishes it.
+func (g *Manager) accept(ctx context.Context, m catalog.Mirror, offer *atollv1.ExchangeMirrorResponse) error {
+	diverged, err := g.diverged(ctx, m, offer.Base)
+	if err != nil {
+		return err
+	}
+	_, err = g.cat.UpdateMirror(ctx, m, func(now *catalog.Mirror) error {
+		if now.Current().ID != m.Current().ID {
+			return fmt.Errorf("mirror %q has changed meanwhile: %w", m.Name, atoll.ErrConflict)
+		}
+		now.Diverged = diverged && now.Kept != now.Current().ID // MR3
+		if resumes := now.Pending != nil && now.Pending.ID == offer.Newest && now.Pending.Base == offer.Base; !resumes && !now.Diverged {
+			now.Pending = &catalog.PendingSnapshot{ID: offer.Newest, Time: offer.Time.AsTime(), Base: offer.Base, Progress: make([]catalog.MirrorProgress, len(now.Media))}
+		}
+		diverged = now.Diverged
+		return requireFollower(*now)
+	})
+	if err != nil {
+		return err
+	}
+	if diverged {
+		return errDiverged(m)
+	}
+	versions, err := eachMedium(m, func(i int32) (uint64, error) {
+		for {
+			have, err := g.step(ctx, m, &atollv1.StepMirrorRequest{Index: i, Receive: offer.Newest})
+			if number := have.number(offer.Newest); err != nil || number != 0 {
+				return number, err
+			}
+		}
+	})
+	if err != nil {
+		return err
+	}
+	_, err = g.cat.UpdateMirror(ctx, m, func(now *catalog.Mirror) error {
+		if err := requirePending(*now, offer.Newest); err != nil {
+			return err
+		}
+		now.Snapshots = []catalog.MirrorSnapshot{{ID: offer.Newest, Time: now.Pending.Time, Versions: versions}}
+		now.Copied, now.Bytes, now.Pending, now.Kept = now.Pending.Time, pendingBytes(*now), nil, ""
+		return nil
+	})
+	return err
+}
+
+// diverged reports whether a follower's current snapshot differs from base, which the other cluster has too.
+func (g *Manager) diverged(ctx context.Context, m catalog.Mirror, base string) (bool, error) {
+	current := m.Current().ID
+	if current == base {
+		return false, nil
+	}
+	if base == "" {
+		return true, nil
+	}
+	differs, err := eachMedium(m, func(i int32) (differs bool, err error) {
+		was, err := g.readPages(ctx, m, int(i), base, "")
+		if err != nil {
+			return false, err
+		}
+		defer was.Close()
+		is, err := g.readPages(ctx, m, int(i), current, base)
+		if err != nil {
+			return false, err
+		}
+		defer is.Close()
+		differs = is.Layout() != was.Layout()
+		err = is.Changes(ctx, 0, func(int64, int64, bool) bool {
+			differs = true
+			return false
+		})
+		return differs, err
+	})
+	return slices.Contains(differs, true), err
+}
+
+func errDiverged(m catalog.Mirror) error {
+	return api.WithHint(fmt.Errorf("mirror %q has diverged: this cluster has changes that the other one lacks: %w", m.Name, atoll.ErrConflict),
+		fmt.Sprintf("to go on with the other cluster's data, run %q here, which keeps this cluster's as versions; to go on with this cluster's, run %q there, %q here, and %q there",
+			"atoll mirror resync "+m.Name, "atoll mirror demote "+m.Name, "atoll mirror promote "+m.Name+" --force", "atoll mirror resync "+m.Name))
+}

@@ -1,0 +1,240 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// After a failure the leader waits firstRetry, then twice as long each time, up to lastRetry.
+const (
+	firstRetry = time.Second
+	lastRetry  = 10 * time.Second
+)
+
+// Run looks after all mirrors while this server leads, until ctx ends.
+func (g *Manager) Run(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	running := map[string]context.CancelFunc{} // by the mirror's ID
+	for {
+		changed := g.cat.Changed()
+		st, wanted := g.cat.State(), map[string]bool{}
+		if g.opts.Leads() {
+			for _, m := range st.Mirrors {
+				if wanted[m.ID] = true; running[m.ID] == nil {
+					ctx, cancel := context.WithCancel(ctx)
+					running[m.ID] = cancel
+					// Apart, so that a transfer or an unreachable cluster delays no upkeep.
+					wg.Go(func() { g.repeat(ctx, m, roleOf, g.contact) })
+					wg.Go(func() { g.repeat(ctx, m, g.stateOf, g.tend) })
+				}
+			}
+			g.forgetCopies(ctx, st)
+		}
+		for id, cancel := range running {
+			if !wanted[id] {
+				cancel()
+				delete(running, id)
+			}
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// repeat calls work with a mirror's record: at once, when key of the record changes, when the time that
+// work has returned has passed since it began, and soon after a failure.
+func (g *Manager) repeat(ctx context.Context, m catalog.Mirror, key func(catalog.Mirror) string, work func(context.Context, catalog.Mirror) (time.Duration, error)) {
+	var done, logged string
+	retry, due := firstRetry, time.NewTimer(0)
+	defer due.Stop()
+	for {
+		changed, now := g.cat.Changed(), g.cat.State().Mirrors[m.Name]
+		if now.ID != m.ID {
+			return
+		}
+		if key(now) == done {
+			select {
+			case <-changed:
+				continue
+			case <-due.C:
+			case <-ctx.Done():
+				return
+			}
+		}
+		begun := time.Now()
+		done = key(now)
+		every, err := work(ctx, now)
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err == nil:
+			retry, logged = firstRetry, ""
+			due.Reset(every - time.Since(begun))
+			continue
+		case err.Error() != logged:
+			logged = err.Error()
+			g.log.Warn("mirror not up to date; retrying", "mirror", m.Name, "err", err)
+		}
+		due.Reset(retry)
+		retry = min(2*retry, lastRetry)
+	}
+}
+
+// roleOf changes when the other cluster is to be contacted at once.
+func roleOf(m catalog.Mirror) string { return fmt.Sprint(m.Role, m.Since, m.Interval, m.Kept) }
+
+// contact has a follower follow, and a source look whether the other cluster is one too.
+func (g *Manager) contact(ctx context.Context, m catalog.Mirror) (time.Duration, error) {
+	switch m.Role {
+	case catalog.MirrorFollower:
+		return m.Interval, g.sync(ctx, m)
+	case catalog.MirrorSource:
+		if _, ok := remoteOf(g.cat.State(), m); ok {
+			err := g.checkFollower(ctx, m)
+			g.recordOutcome(ctx, m, err)
+			return min(m.Interval, DefaultInterval), err
+		}
+	}
+	return MinInterval, nil
+}
+
+// checkFollower returns what keeps the other cluster from following this one.
+func (g *Manager) checkFollower(ctx context.Context, m catalog.Mirror) error {
+	p, err := g.peerOf(m)
+	if err != nil {
+		return err
+	}
+	defer p.close()
+	theirs, err := p.side(ctx, m)
+	switch {
+	case errors.Is(err, atoll.ErrNotExist) && m.Current().ID == "": // it is being created
+		return nil
+	case err != nil:
+		return err
+	case theirs.Role == string(catalog.MirrorSource):
+		return api.WithHint(fmt.Errorf("mirror %q is writable both here and at remote %q: %w", m.Name, p.remote.Name, atoll.ErrConflict),
+			fmt.Sprintf("in the cluster that is to give way, run %q and %q, which keeps its data as versions", "atoll mirror demote "+m.Name, "atoll mirror resync "+m.Name))
+	case theirs.Diverged:
+		return api.WithHint(fmt.Errorf("mirror %q has diverged at remote %q: %w", m.Name, p.remote.Name, atoll.ErrConflict),
+			fmt.Sprintf("%q in that cluster shows the choices", "atoll mirror ls "+m.Name))
+	}
+	return nil
+}
+
+// stateOf changes when there may be something for tend to do.
+func (g *Manager) stateOf(m catalog.Mirror) string {
+	st := g.cat.State()
+	remote, _ := remoteOf(st, m)
+	_, commanded := st.Processes[m.Process]
+	return fmt.Sprint(roleOf(m), commanded, m.Snapshots, m.Copied, m.Error, remote.Name)
+}
+
+// tend finishes or takes back what commands have left, deletes versions that are not needed, and
+// reports the age of the copy.
+func (g *Manager) tend(ctx context.Context, m catalog.Mirror) (time.Duration, error) {
+	if m.Role == catalog.MirrorSource || m.Role == catalog.MirrorFollower {
+		return changeLimit, errors.Join(g.report(ctx, m), g.tidy(ctx, m))
+	}
+	if _, alive := g.cat.State().Processes[m.Process]; alive && time.Since(m.Since) < 2*changeLimit {
+		return DefaultInterval, nil
+	}
+	if m.Role == catalog.MirrorRemoving {
+		return DefaultInterval, g.remove(ctx, m)
+	}
+	return DefaultInterval, g.takeBack(ctx, m, m.Command)
+}
+
+// tidy aligns the media. If they lack the record's current snapshot, because the catalog was restored
+// from a backup, the record gets those that they have.
+func (g *Manager) tidy(ctx context.Context, m catalog.Mirror) error {
+	all, err := g.align(ctx, m)
+	current := m.Current().ID
+	if err != nil || current == "" || !slices.ContainsFunc(all, func(have held) bool { return have.number(current) == 0 }) {
+		return err
+	}
+	_, err = g.cat.UpdateMirror(ctx, m, func(now *catalog.Mirror) error {
+		if now.Current().ID == current && now.Role == m.Role {
+			now.Snapshots, now.Pending = wholeSnapshots(all), nil
+		}
+		return nil
+	})
+	return err
+}
+
+// wholeSnapshots returns the snapshots of which every medium has a version, oldest first.
+func wholeSnapshots(all []held) (out []catalog.MirrorSnapshot) {
+	for _, v := range all[0] {
+		s := catalog.MirrorSnapshot{ID: v.Snapshot, Time: v.Time.AsTime()}
+		for _, have := range all {
+			s.Versions = append(s.Versions, have.number(s.ID))
+		}
+		if !slices.Contains(s.Versions, 0) {
+			out = append(out, s)
+		}
+	}
+	return out
+}
+
+// report keeps the records from which status, metrics and the console show the age of each medium's copy.
+func (g *Manager) report(ctx context.Context, m catalog.Mirror) error {
+	remote, ok := remoteOf(g.cat.State(), m)
+	if !ok {
+		return nil
+	}
+	problem := m.Error
+	if m.Hint != "" {
+		problem = fmt.Sprintf("%s; see %q", m.Error, "atoll mirror ls "+m.Name)
+	}
+	for i, id := range m.Media {
+		rec, err := g.member(ctx, m, i)
+		if err != nil {
+			return err
+		}
+		_, err = g.cat.UpdateRemoteCopy(ctx, rec, remote.Name, func(c *catalog.RemoteCopy) {
+			if c.Interval, c.Error = m.Interval, problem; c.Since.IsZero() {
+				c.Since = time.Now().UTC()
+			}
+			if !c.Last.Time.Equal(m.Copied) && len(m.Snapshots) > 0 {
+				c.Last = catalog.GoodCopy{Version: m.VersionOf(m.Snapshots[0], id), Time: m.Copied, Finished: time.Now().UTC(), Bytes: m.Bytes}
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// forgetCopies removes the reports about media that are in no mirror with that remote any more.
+func (g *Manager) forgetCopies(ctx context.Context, st *catalog.State) {
+	var remotes map[atoll.MediumID]string
+	for k := range st.RemoteCopies {
+		if st.Remotes[k.Remote].Kind != catalog.RemoteCluster {
+			continue
+		}
+		if remotes == nil {
+			remotes = map[atoll.MediumID]string{}
+			for _, m := range st.Mirrors {
+				remote, _ := remoteOf(st, m)
+				for _, id := range m.Media {
+					remotes[id] = remote.Name
+				}
+			}
+		}
+		if remotes[k.Medium] != k.Remote && g.cat.RemoveRemoteCopy(ctx, k) != nil {
+			return // the next change of the catalog tries again
+		}
+	}
+}

@@ -1,0 +1,203 @@
+package mirror
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/route"
+)
+
+const (
+	// stepLimit bounds a step with its waits for other steps.
+	stepLimit = 10 * time.Minute
+	// parallelSteps is how many media of one mirror take a step at once.
+	parallelSteps = 4
+)
+
+// held is the versions of snapshots that a medium has, oldest first.
+type held []*atollv1.MirrorVersion
+
+// number returns that of a snapshot's version, or 0.
+func (h held) number(snapshot string) uint64 {
+	for _, v := range slices.Backward(h) {
+		if v.Snapshot == snapshot {
+			return v.Number
+		}
+	}
+	return 0
+}
+
+func heldBy(o *mediaset.Handle) (out held) {
+	for _, v := range o.State().Versions {
+		if id := v.Props[mediaset.PropMirrorSnapshot]; id != "" && v.Flags&medium.FlagDeleting == 0 {
+			out = append(out, &atollv1.MirrorVersion{Snapshot: id, Number: v.Number, Time: timestamppb.New(v.Time)})
+		}
+	}
+	return out
+}
+
+// step has a medium of m take a step.
+func (g *Manager) step(ctx context.Context, m catalog.Mirror, q *atollv1.StepMirrorRequest) (held, error) {
+	q.Name, q.Id = m.Name, m.ID
+	r, err := g.StepMirror(ctx, q)
+	return r.GetVersions(), err
+}
+
+// eachMedium calls fn for the index of each medium of m, a few at once, and collects the results.
+// A failure does not stop the others.
+func eachMedium[T any](m catalog.Mirror, fn func(index int32) (T, error)) ([]T, error) {
+	out := make([]T, len(m.Media))
+	var group errgroup.Group
+	group.SetLimit(parallelSteps)
+	for i := range m.Media {
+		group.Go(func() (err error) {
+			out[i], err = fn(int32(i))
+			return err
+		})
+	}
+	return out, group.Wait()
+}
+
+// align brings all media in line with the mirror's record.
+func (g *Manager) align(ctx context.Context, m catalog.Mirror) ([]held, error) {
+	return eachMedium(m, func(i int32) (held, error) { return g.step(ctx, m, &atollv1.StepMirrorRequest{Index: i}) })
+}
+
+// StepMirror implements api.Mirrors.
+func (g *Manager) StepMirror(ctx context.Context, r *atollv1.StepMirrorRequest) (*atollv1.StepMirrorResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, stepLimit)
+	defer cancel()
+	m, err := g.find(ctx, r.Name, r.Id)
+	if err != nil {
+		return nil, err
+	}
+	rec, err := g.member(ctx, m, int(r.Index))
+	if err != nil {
+		return nil, err
+	}
+	if out, done, err := route.Forward[atollv1.StepMirrorResponse](ctx, g.opts.Router, rec, atollv1connect.MirrorServiceStepMirrorProcedure, r); done {
+		return out, err
+	}
+	if r.Receive != "" {
+		select {
+		case g.receivers <- struct{}{}:
+			defer func() { <-g.receivers }()
+		case <-ctx.Done():
+			return nil, fmt.Errorf("wait behind other mirrors: %w: %w", ctx.Err(), atoll.ErrTimeout)
+		}
+	}
+	release, err := g.steps.take(ctx, rec.ID)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	o, err := g.media.Acquire(ctx, rec)
+	if err != nil {
+		return nil, err
+	}
+	defer g.media.Put(o)
+	if err := g.stepHere(ctx, o, r); err != nil {
+		return nil, mediaset.Named(err, rec)
+	}
+	return &atollv1.StepMirrorResponse{Versions: heldBy(o)}, o.Volume.Settled(ctx) // other servers are to read them
+}
+
+// stepHere takes a step with a medium's turn.
+func (g *Manager) stepHere(ctx context.Context, o *mediaset.Handle, r *atollv1.StepMirrorRequest) error {
+	have := heldBy(o) // before the record: any of them that is still wanted is in it then (MR1)
+	m, err := g.find(ctx, r.Name, r.Id)
+	if err != nil {
+		return err
+	}
+	switch {
+	case r.Receive != "":
+		if have.number(r.Receive) != 0 {
+			return nil
+		}
+		if err := errors.Join(requireFollower(m), requirePending(m, r.Receive)); err != nil {
+			return err
+		}
+		if !mediaset.Mirrored(o.Medium.Info()) {
+			return fmt.Errorf("%s is writable, though its mirror follows: %w", mediaset.Called(o.Medium.Info()), atoll.ErrConflict)
+		}
+		return g.receive(ctx, m, int(r.Index), o)
+	case r.Keep != "":
+		return reveal(ctx, o, m.VersionOf(m.Snapshot(r.Keep), o.ID), r.KeepAs)
+	}
+	if err := g.applyRole(ctx, m, o, have); err != nil {
+		return err
+	}
+	for _, number := range surplus(m, o.ID, have) {
+		if st := o.State(); st.Find(number) == nil || st.Find(number).Flags&medium.FlagInternal == 0 {
+			continue // it was revealed, and is its owner's now
+		}
+		if err := o.DeleteProtected(ctx, number); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// applyRole does to a medium's working state what the mirror's role asks for. It may be repeated.
+func (g *Manager) applyRole(ctx context.Context, m catalog.Mirror, o *mediaset.Handle, have held) error {
+	if m.Role == catalog.MirrorPromoting || m.Role == catalog.MirrorRemoving && m.Discard { // MR4
+		if err := g.media.DiscardReceived(ctx, o, m.VersionOf(m.Current(), o.ID)); err != nil {
+			return err
+		}
+	}
+	switch m.Role {
+	case catalog.MirrorSource, catalog.MirrorRemoving:
+		return g.media.MakeWritable(ctx, o)
+	case catalog.MirrorDemoting:
+		if err := g.media.MakeMirrored(ctx, o, m.Name); err != nil || have.number(m.Pending.ID) != 0 {
+			return err
+		}
+		_, err := o.Backup(ctx, volume.BackupOptions{Memo: memo(m), Protected: true, Flags: medium.FlagInternal, Props: mediaset.SnapshotProps(o.Medium.Info(), m.Pending.ID)})
+		return err
+	}
+	return nil
+}
+
+// surplus returns the numbers of those of a medium's versions that the record does not need. There are
+// none while the record is behind the medium, as it is after the catalog was restored from a backup.
+func surplus(m catalog.Mirror, id atoll.MediumID, have held) (numbers []uint64) {
+	current := m.Current()
+	behind := current.ID != "" && have.number(current.ID) == 0 || current.ID == "" && m.Role == catalog.MirrorFollower
+	for _, v := range have {
+		needed := behind || m.VersionOf(m.Snapshot(v.Snapshot), id) == v.Number || requirePending(m, v.Snapshot) == nil
+		if !needed || m.Role == catalog.MirrorRemoving {
+			numbers = append(numbers, v.Number)
+		}
+	}
+	return numbers
+}
+
+// reveal makes a hidden version one that users see, under a name. It stays protected.
+func reveal(ctx context.Context, o *mediaset.Handle, number uint64, name string) error {
+	if err := errors.Join(catalog.ValidateVersionName(name), o.Volume.Settled(ctx)); err != nil {
+		return err
+	}
+	return o.Medium.Edit(ctx, func(st *medium.State) error {
+		v := st.Find(number)
+		if v == nil || v.Flags&medium.FlagDeleting != 0 {
+			return fmt.Errorf("version %d: %w", number, atoll.ErrNotExist)
+		}
+		if v.Flags&medium.FlagInternal != 0 {
+			v.Flags, v.Name, v.Memo = v.Flags&^medium.FlagInternal, name, "before the resync "+v.Memo
+		}
+		return nil
+	})
+}

@@ -1,0 +1,104 @@
+package server
+
+import (
+	"bytes"
+	"errors"
+	"testing"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// Raw pages of a file system go into a new and into an existing one. Clients see only whole versions.
+func TestRawPages(t *testing.T) {
+	ctx, ok := t.Context(), succeeds(t)
+	s := start(t, testConfig(t, testDir(t)), Options{})
+	visit := func(name string, fn func(*fs.Client) error) error {
+		stay, err := s.volumes.Visit(ctx, catalog.KindFS, name)
+		if err != nil {
+			return err
+		}
+		defer stay.Leave()
+		c := stay.Tenant.(*fs.FS).Attach(fs.ClientOptions{})
+		defer c.Close()
+		return fn(c)
+	}
+	has := func(name, file string) error {
+		return visit(name, func(c *fs.Client) error { _, err := c.Walk(fs.Root, file); return err })
+	}
+	recs := map[string]catalog.Medium{}
+	for _, name := range []string{"source", "existing"} {
+		ok(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, Kind: "fs"}))
+		ok(nil, visit(name, func(c *fs.Client) error { _, err := c.Make(fs.Root, name, fs.Make{}); return err }))
+		rec, err := s.volumes.FindAny(ctx, name)
+		ok(rec, err)
+		recs[name] = rec
+	}
+	ok(s.control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"source"}}))
+	pages, err := s.volumes.ReadPages(ctx, recs["source"].ID, medium.VersionSpec{Last: true}, 0)
+	ok(pages, err)
+	defer pages.Close()
+
+	write := func(rec catalog.Medium, opts mediaset.WriteOptions, damage bool) *mediaset.PageWriter {
+		t.Helper()
+		w, err := s.volumes.WritePages(ctx, rec, pages.Layout(), opts)
+		ok(w, err)
+		ok(nil, pages.Changes(ctx, 0, func(off, n int64, _ bool) bool {
+			p := bytes.Repeat([]byte{0xa5}, int(n))
+			if !damage {
+				ok(nil, pages.ReadAt(ctx, p, off))
+			}
+			ok(nil, w.WriteAt(ctx, p, off))
+			return true
+		}))
+		if err := has(rec.Name, "source"); !errors.Is(err, atoll.ErrBusy) {
+			t.Errorf("a client of %s during the transfer: %v", rec.Name, err)
+		}
+		return w
+	}
+	// crash closes a medium as its primary's death would, without the writer's part.
+	crash := func(rec catalog.Medium) {
+		o, err := s.volumes.Acquire(ctx, rec)
+		ok(o, err)
+		s.volumes.Drop(o)
+		s.volumes.Put(o)
+		<-o.Ended
+	}
+
+	existing := recs["existing"]
+	ok(nil, write(existing, mediaset.WriteOptions{}, false).Abort())
+	ok(nil, has("existing", "existing"))
+	if _, err := write(existing, mediaset.WriteOptions{}, true).Commit(ctx, volume.BackupOptions{}); err == nil {
+		t.Error("damaged pages are committed")
+	}
+	ok(nil, has("existing", "existing"))
+	write(existing, mediaset.WriteOptions{}, false)
+	crash(existing)
+	ok(nil, has("existing", "existing"))
+	ok(write(existing, mediaset.WriteOptions{}, false).Commit(ctx, volume.BackupOptions{}))
+	if ok(nil, has("existing", "source")); has("existing", "existing") == nil {
+		t.Error("the former state is still there")
+	}
+
+	fresh := catalog.Medium{Name: "new", Owner: catalog.Root}
+	ok(nil, s.volumes.Incomplete(&fresh, pages.Layout(), "a test"))
+	ok(nil, settings.Create(&fresh, settings.Settings{}, nil))
+	fresh, err = medium.Create(ctx, s.volumes.MediumOptions(), fresh)
+	ok(fresh, err)
+	ok(nil, write(fresh, mediaset.WriteOptions{}, false).Flush(ctx))
+	crash(fresh)
+	if err := has("new", "source"); !errors.Is(err, atoll.ErrBusy) {
+		t.Errorf("a client of an incomplete medium: %v", err)
+	}
+	w, err := s.volumes.WritePages(ctx, fresh, pages.Layout(), mediaset.WriteOptions{Resume: true})
+	ok(w, err)
+	ok(w.Commit(ctx, volume.BackupOptions{}))
+	ok(nil, has("new", "source"))
+	mustStop(t, s)
+}
