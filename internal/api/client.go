@@ -34,6 +34,7 @@ type Client struct {
 	Mirrors  atollv1connect.MirrorServiceClient
 	Users    atollv1connect.UserServiceClient
 	Tasks    atollv1connect.TaskServiceClient
+	Remotes  atollv1connect.RemoteServiceClient
 	Mounts   atollv1connect.MountServiceClient
 	Insight  atollv1connect.InsightServiceClient
 	Demo     atollv1connect.DemoServiceClient
@@ -120,6 +121,7 @@ func NewClient(addr string, cred Credential, tlsConf *tls.Config) (*Client, erro
 		Mirrors:  newMirrorClient(hc, base, clientInterceptor{cred, c}),
 		Users:    atollv1connect.NewUserServiceClient(hc, base, opts...),
 		Tasks:    atollv1connect.NewTaskServiceClient(hc, base, opts...),
+		Remotes:  atollv1connect.NewRemoteServiceClient(hc, base, opts...),
 		Mounts:   atollv1connect.NewMountServiceClient(hc, base, opts...),
 		Insight:  atollv1connect.NewInsightServiceClient(hc, base, opts...),
 		Demo:     atollv1connect.NewDemoServiceClient(hc, base, opts...),

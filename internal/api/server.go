@@ -54,6 +54,7 @@ type Backend interface {
 	Mirrors
 	Users
 	Tasks
+	Remotes
 	FileMounts
 	Insight
 	Rights
@@ -186,6 +187,7 @@ func serveCalls(mux *http.ServeMux, o Options) {
 	serveMirrors(mux, b, opts)
 	mux.Handle(atollv1connect.NewUserServiceHandler(userService{b}, opts...))
 	mux.Handle(atollv1connect.NewTaskServiceHandler(taskService{b}, opts...))
+	mux.Handle(atollv1connect.NewRemoteServiceHandler(remoteService{b}, opts...))
 	mux.Handle(atollv1connect.NewMountServiceHandler(mountService{b}, opts...))
 	mux.Handle(atollv1connect.NewInsightServiceHandler(insightService{b}, opts...))
 	if o.Demo != nil {

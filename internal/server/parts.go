@@ -6,12 +6,14 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/disks"
 	"github.com/atollstore/atoll/internal/health"
 	"github.com/atollstore/atoll/internal/maintenance"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/mirror"
+	"github.com/atollstore/atoll/internal/offsite"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/service"
 )
@@ -80,6 +82,11 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	})
 	s.wg.Go(func() { s.worker.Run(bg) })
 	s.wg.Go(func() { mirrors.Run(bg) })
+	jobs := offsite.NewRunner(offsite.Options{
+		Catalog: s.cat, Media: s.volumes, Control: s.control.Backend, Session: s.session, Leads: s.leads, Note: s.events.Note,
+		Stopping: s.stopping, Memory: s.memory.Share(budget.Remotes), Background: s.users, Log: s.log,
+	})
+	s.wg.Go(func() { jobs.Run(bg) })
 	s.wg.Go(func() { s.volumes.Weigh(bg, s.opts.weighEvery) })
 	return nil
 }

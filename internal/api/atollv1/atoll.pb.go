@@ -156,9 +156,10 @@ type GetStatusResponse struct {
 	DefaultReplicas   int32 `protobuf:"varint,26,opt,name=default_replicas,json=defaultReplicas,proto3" json:"default_replicas,omitempty"`         // that usable space is computed with
 	MediaBelowDefault int32 `protobuf:"varint,27,opt,name=media_below_default,json=mediaBelowDefault,proto3" json:"media_below_default,omitempty"` // replicated media with fewer replicas than that
 	// Of raw_total_bytes; what is left of it is free.
-	RawUsedBytes        int64 `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
-	RawReservedBytes    int64 `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
-	RawReclaimableBytes int64 `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
+	RawUsedBytes        int64            `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
+	RawReservedBytes    int64            `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
+	RawReclaimableBytes int64            `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
+	Remotes             []*RemoteSummary `protobuf:"bytes,120,rep,name=remotes,proto3" json:"remotes,omitempty"`                                                      // for administrators
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -401,6 +402,13 @@ func (x *GetStatusResponse) GetRawReclaimableBytes() int64 {
 		return x.RawReclaimableBytes
 	}
 	return 0
+}
+
+func (x *GetStatusResponse) GetRemotes() []*RemoteSummary {
+	if x != nil {
+		return x.Remotes
+	}
+	return nil
 }
 
 // Problem is one thing that is wrong with the cluster.
@@ -3955,15 +3963,17 @@ type Volume struct {
 	Limits           *Limits                `protobuf:"bytes,24,opt,name=limits,proto3" json:"limits,omitempty"`
 	Schedule         string                 `protobuf:"bytes,25,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	ReclaimableBytes *int64                 `protobuf:"varint,26,opt,name=reclaimable_bytes,json=reclaimableBytes,proto3,oneof" json:"reclaimable_bytes,omitempty"`
-	Expires          *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=expires,proto3" json:"expires,omitempty"`                                    // of one in the trash
-	KeptBytes        int64                  `protobuf:"varint,28,opt,name=kept_bytes,json=keptBytes,proto3" json:"kept_bytes,omitempty"`              // that its deleted parents take, one replica; only of one volume that was asked for
-	Redundancy       string                 `protobuf:"bytes,29,opt,name=redundancy,proto3" json:"redundancy,omitempty"`                              // replicas=N or ec=K+M
-	CodedBytes       *int64                 `protobuf:"varint,30,opt,name=coded_bytes,json=codedBytes,proto3,oneof" json:"coded_bytes,omitempty"`     // of log_bytes, in coded segments, without parity
-	RawBytes         *int64                 `protobuf:"varint,31,opt,name=raw_bytes,json=rawBytes,proto3,oneof" json:"raw_bytes,omitempty"`           // that its sealed segments take on all nodes together
-	Kind             string                 `protobuf:"bytes,32,opt,name=kind,proto3" json:"kind,omitempty"`                                          // volume, fs or db
-	QuotaBytes       int64                  `protobuf:"varint,33,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`           // what it may take, one replica, versions included; 0: no limit of its own
-	Server           string                 `protobuf:"bytes,34,opt,name=server,proto3" json:"server,omitempty"`                                      // its primary: the host, or the API address if that host has several servers
-	Attachments      []*Attachment          `protobuf:"bytes,35,rep,name=attachments,proto3" json:"attachments,omitempty"`                            // its writable block devices
+	Expires          *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=expires,proto3" json:"expires,omitempty"`                                // of one in the trash
+	KeptBytes        int64                  `protobuf:"varint,28,opt,name=kept_bytes,json=keptBytes,proto3" json:"kept_bytes,omitempty"`          // that its deleted parents take, one replica; only of one volume that was asked for
+	Redundancy       string                 `protobuf:"bytes,29,opt,name=redundancy,proto3" json:"redundancy,omitempty"`                          // replicas=N or ec=K+M
+	CodedBytes       *int64                 `protobuf:"varint,30,opt,name=coded_bytes,json=codedBytes,proto3,oneof" json:"coded_bytes,omitempty"` // of log_bytes, in coded segments, without parity
+	RawBytes         *int64                 `protobuf:"varint,31,opt,name=raw_bytes,json=rawBytes,proto3,oneof" json:"raw_bytes,omitempty"`       // that its sealed segments take on all nodes together
+	Kind             string                 `protobuf:"bytes,32,opt,name=kind,proto3" json:"kind,omitempty"`                                      // volume, fs or db
+	QuotaBytes       int64                  `protobuf:"varint,33,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`       // what it may take, one replica, versions included; 0: no limit of its own
+	Server           string                 `protobuf:"bytes,34,opt,name=server,proto3" json:"server,omitempty"`                                  // its primary: the host, or the API address if that host has several servers
+	Attachments      []*Attachment          `protobuf:"bytes,35,rep,name=attachments,proto3" json:"attachments,omitempty"`                        // its writable block devices
+	RemoteCopies     []*CopyState           `protobuf:"bytes,120,rep,name=remote_copies,json=remoteCopies,proto3" json:"remote_copies,omitempty"`
+	Incomplete       bool                   `protobuf:"varint,121,opt,name=incomplete,proto3" json:"incomplete,omitempty"`                            // a restore from a remote has not finished; clients are refused
 	Mirror           string                 `protobuf:"bytes,140,opt,name=mirror,proto3" json:"mirror,omitempty"`                                     // the mirror that keeps it read-only; empty if it is writable
 	MirrorVersion    uint64                 `protobuf:"varint,141,opt,name=mirror_version,json=mirrorVersion,proto3" json:"mirror_version,omitempty"` // number of the hidden version that its readers get then; 0 before the first
 	unknownFields    protoimpl.UnknownFields
@@ -4243,6 +4253,20 @@ func (x *Volume) GetAttachments() []*Attachment {
 		return x.Attachments
 	}
 	return nil
+}
+
+func (x *Volume) GetRemoteCopies() []*CopyState {
+	if x != nil {
+		return x.RemoteCopies
+	}
+	return nil
+}
+
+func (x *Volume) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
 }
 
 func (x *Volume) GetMirror() string {
@@ -9358,6 +9382,7 @@ type Task struct {
 	Error         string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
 	Started       *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=started,proto3" json:"started,omitempty"`
 	Ended         *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=ended,proto3" json:"ended,omitempty"`
+	Remote        *RemoteWork            `protobuf:"bytes,120,opt,name=remote,proto3" json:"remote,omitempty"` // of the kinds copy, restore, verify and prune
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9465,6 +9490,13 @@ func (x *Task) GetStarted() *timestamppb.Timestamp {
 func (x *Task) GetEnded() *timestamppb.Timestamp {
 	if x != nil {
 		return x.Ended
+	}
+	return nil
+}
+
+func (x *Task) GetRemote() *RemoteWork {
+	if x != nil {
+		return x.Remote
 	}
 	return nil
 }
@@ -9645,6 +9677,1470 @@ func (x *CancelTaskRequest) GetId() string {
 	return ""
 }
 
+type Remote struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Name            string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Kind            string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"` // s3, directory or atoll; follows from the address
+	Address         string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	Region          string                 `protobuf:"bytes,4,opt,name=region,proto3" json:"region,omitempty"`
+	CredentialsFile string                 `protobuf:"bytes,5,opt,name=credentials_file,json=credentialsFile,proto3" json:"credentials_file,omitempty"` // empty for S3: the servers' environment
+	KeyFile         string                 `protobuf:"bytes,6,opt,name=key_file,json=keyFile,proto3" json:"key_file,omitempty"`
+	CaFile          string                 `protobuf:"bytes,7,opt,name=ca_file,json=caFile,proto3" json:"ca_file,omitempty"`
+	Unencrypted     bool                   `protobuf:"varint,8,opt,name=unencrypted,proto3" json:"unencrypted,omitempty"`            // a store without a key
+	Rate            int64                  `protobuf:"varint,9,opt,name=rate,proto3" json:"rate,omitempty"`                          // bytes a second for each server; 0: no limit
+	ReadOnly        bool                   `protobuf:"varint,10,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"` // only list, verify and restore
+	Created         *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=created,proto3" json:"created,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *Remote) Reset() {
+	*x = Remote{}
+	mi := &file_atoll_proto_msgTypes[148]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Remote) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Remote) ProtoMessage() {}
+
+func (x *Remote) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[148]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Remote.ProtoReflect.Descriptor instead.
+func (*Remote) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{148}
+}
+
+func (x *Remote) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Remote) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Remote) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *Remote) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *Remote) GetCredentialsFile() string {
+	if x != nil {
+		return x.CredentialsFile
+	}
+	return ""
+}
+
+func (x *Remote) GetKeyFile() string {
+	if x != nil {
+		return x.KeyFile
+	}
+	return ""
+}
+
+func (x *Remote) GetCaFile() string {
+	if x != nil {
+		return x.CaFile
+	}
+	return ""
+}
+
+func (x *Remote) GetUnencrypted() bool {
+	if x != nil {
+		return x.Unencrypted
+	}
+	return false
+}
+
+func (x *Remote) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+func (x *Remote) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *Remote) GetCreated() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Created
+	}
+	return nil
+}
+
+// CopyState says how current a medium's copy at a remote is.
+type CopyState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Medium        string                 `protobuf:"bytes,1,opt,name=medium,proto3" json:"medium,omitempty"`
+	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Remote        string                 `protobuf:"bytes,3,opt,name=remote,proto3" json:"remote,omitempty"`
+	Version       uint64                 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`  // of the last good copy; 0: there is none
+	Time          *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=time,proto3" json:"time,omitempty"`         // when that version was made
+	Finished      *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=finished,proto3" json:"finished,omitempty"` // when it had arrived
+	Interval      *durationpb.Duration   `protobuf:"bytes,7,opt,name=interval,proto3" json:"interval,omitempty"` // how often a copy is expected; absent: by command only
+	Keep          string                 `protobuf:"bytes,8,opt,name=keep,proto3" json:"keep,omitempty"`         // the retention in a store, written as a schedule
+	Overdue       bool                   `protobuf:"varint,9,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	Failed        bool                   `protobuf:"varint,10,opt,name=failed,proto3" json:"failed,omitempty"`   // the last attempt did
+	Error         string                 `protobuf:"bytes,11,opt,name=error,proto3" json:"error,omitempty"`      // why; only in ListRemotes
+	Trashed       bool                   `protobuf:"varint,12,opt,name=trashed,proto3" json:"trashed,omitempty"` // the medium is in the trash
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyState) Reset() {
+	*x = CopyState{}
+	mi := &file_atoll_proto_msgTypes[149]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyState) ProtoMessage() {}
+
+func (x *CopyState) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[149]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyState.ProtoReflect.Descriptor instead.
+func (*CopyState) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{149}
+}
+
+func (x *CopyState) GetMedium() string {
+	if x != nil {
+		return x.Medium
+	}
+	return ""
+}
+
+func (x *CopyState) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *CopyState) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *CopyState) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *CopyState) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *CopyState) GetFinished() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Finished
+	}
+	return nil
+}
+
+func (x *CopyState) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *CopyState) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *CopyState) GetOverdue() bool {
+	if x != nil {
+		return x.Overdue
+	}
+	return false
+}
+
+func (x *CopyState) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
+}
+
+func (x *CopyState) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *CopyState) GetTrashed() bool {
+	if x != nil {
+		return x.Trashed
+	}
+	return false
+}
+
+// RemoteSummary sums up the copies at one remote.
+type RemoteSummary struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Media         int32                  `protobuf:"varint,2,opt,name=media,proto3" json:"media,omitempty"`
+	Overdue       int32                  `protobuf:"varint,3,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	Oldest        *CopyState             `protobuf:"bytes,4,opt,name=oldest,proto3" json:"oldest,omitempty"` // of those that are expected, if any are; one without a copy first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoteSummary) Reset() {
+	*x = RemoteSummary{}
+	mi := &file_atoll_proto_msgTypes[150]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoteSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoteSummary) ProtoMessage() {}
+
+func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[150]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoteSummary.ProtoReflect.Descriptor instead.
+func (*RemoteSummary) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{150}
+}
+
+func (x *RemoteSummary) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RemoteSummary) GetMedia() int32 {
+	if x != nil {
+		return x.Media
+	}
+	return 0
+}
+
+func (x *RemoteSummary) GetOverdue() int32 {
+	if x != nil {
+		return x.Overdue
+	}
+	return 0
+}
+
+func (x *RemoteSummary) GetOldest() *CopyState {
+	if x != nil {
+		return x.Oldest
+	}
+	return nil
+}
+
+// Copy is a version of a medium in a store.
+type Copy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // of the medium, when it was copied
+	Kind          string                 `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
+	Owner         string                 `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
+	Version       uint64                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
+	VersionName   string                 `protobuf:"bytes,6,opt,name=version_name,json=versionName,proto3" json:"version_name,omitempty"`
+	Memo          string                 `protobuf:"bytes,7,opt,name=memo,proto3" json:"memo,omitempty"`
+	Time          *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=time,proto3" json:"time,omitempty"` // when the version was made
+	Finished      *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=finished,proto3" json:"finished,omitempty"`
+	SizeBytes     int64                  `protobuf:"varint,10,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // of a volume
+	UsedBytes     int64                  `protobuf:"varint,11,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"` // that a restore writes
+	SentBytes     int64                  `protobuf:"varint,12,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"` // that it added to the store
+	Scheduled     bool                   `protobuf:"varint,13,opt,name=scheduled,proto3" json:"scheduled,omitempty"`                  // retention may delete it
+	Damaged       bool                   `protobuf:"varint,14,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	Source        string                 `protobuf:"bytes,15,opt,name=source,proto3" json:"source,omitempty"` // CLUSTER/MEDIUM, by their ids
+	Group         string                 `protobuf:"bytes,16,opt,name=group,proto3" json:"group,omitempty"`   // common to versions that were made at one moment
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Copy) Reset() {
+	*x = Copy{}
+	mi := &file_atoll_proto_msgTypes[151]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Copy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Copy) ProtoMessage() {}
+
+func (x *Copy) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[151]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Copy.ProtoReflect.Descriptor instead.
+func (*Copy) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{151}
+}
+
+func (x *Copy) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Copy) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Copy) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Copy) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *Copy) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *Copy) GetVersionName() string {
+	if x != nil {
+		return x.VersionName
+	}
+	return ""
+}
+
+func (x *Copy) GetMemo() string {
+	if x != nil {
+		return x.Memo
+	}
+	return ""
+}
+
+func (x *Copy) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *Copy) GetFinished() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Finished
+	}
+	return nil
+}
+
+func (x *Copy) GetSizeBytes() int64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *Copy) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *Copy) GetSentBytes() int64 {
+	if x != nil {
+		return x.SentBytes
+	}
+	return 0
+}
+
+func (x *Copy) GetScheduled() bool {
+	if x != nil {
+		return x.Scheduled
+	}
+	return false
+}
+
+func (x *Copy) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
+func (x *Copy) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *Copy) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+// RemoteWork is what a task of a remote reports beside its progress.
+type RemoteWork struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Medium        string                 `protobuf:"bytes,2,opt,name=medium,proto3" json:"medium,omitempty"` // that is copied or restored
+	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	CopyId        string                 `protobuf:"bytes,4,opt,name=copy_id,json=copyId,proto3" json:"copy_id,omitempty"`
+	Bytes         int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"` // sent, received or freed
+	Notes         []string               `protobuf:"bytes,6,rep,name=notes,proto3" json:"notes,omitempty"`
+	Failure       *ErrorDetail           `protobuf:"bytes,7,opt,name=failure,proto3" json:"failure,omitempty"` // the kind of Task.error. A running task with an error is retried.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoteWork) Reset() {
+	*x = RemoteWork{}
+	mi := &file_atoll_proto_msgTypes[152]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoteWork) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoteWork) ProtoMessage() {}
+
+func (x *RemoteWork) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[152]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoteWork.ProtoReflect.Descriptor instead.
+func (*RemoteWork) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{152}
+}
+
+func (x *RemoteWork) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *RemoteWork) GetMedium() string {
+	if x != nil {
+		return x.Medium
+	}
+	return ""
+}
+
+func (x *RemoteWork) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *RemoteWork) GetCopyId() string {
+	if x != nil {
+		return x.CopyId
+	}
+	return ""
+}
+
+func (x *RemoteWork) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *RemoteWork) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+func (x *RemoteWork) GetFailure() *ErrorDetail {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
+type RemoteTasks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tasks         []*Task                `protobuf:"bytes,1,rep,name=tasks,proto3" json:"tasks,omitempty"`
+	Notes         []string               `protobuf:"bytes,2,rep,name=notes,proto3" json:"notes,omitempty"`      // what was left out or changed; of PruneRemote, the deleted copies
+	Omitted       int32                  `protobuf:"varint,3,opt,name=omitted,proto3" json:"omitted,omitempty"` // copies that a restore of everything could not take
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoteTasks) Reset() {
+	*x = RemoteTasks{}
+	mi := &file_atoll_proto_msgTypes[153]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoteTasks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoteTasks) ProtoMessage() {}
+
+func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[153]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoteTasks.ProtoReflect.Descriptor instead.
+func (*RemoteTasks) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{153}
+}
+
+func (x *RemoteTasks) GetTasks() []*Task {
+	if x != nil {
+		return x.Tasks
+	}
+	return nil
+}
+
+func (x *RemoteTasks) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+func (x *RemoteTasks) GetOmitted() int32 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
+type AddRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        *Remote                `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddRemoteRequest) Reset() {
+	*x = AddRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[154]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddRemoteRequest) ProtoMessage() {}
+
+func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[154]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddRemoteRequest.ProtoReflect.Descriptor instead.
+func (*AddRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{154}
+}
+
+func (x *AddRemoteRequest) GetRemote() *Remote {
+	if x != nil {
+		return x.Remote
+	}
+	return nil
+}
+
+type CheckRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        *Remote                `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Probe         string                 `protobuf:"bytes,2,opt,name=probe,proto3" json:"probe,omitempty"` // an object that has to be in the store
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckRemoteRequest) Reset() {
+	*x = CheckRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[155]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckRemoteRequest) ProtoMessage() {}
+
+func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[155]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckRemoteRequest.ProtoReflect.Descriptor instead.
+func (*CheckRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{155}
+}
+
+func (x *CheckRemoteRequest) GetRemote() *Remote {
+	if x != nil {
+		return x.Remote
+	}
+	return nil
+}
+
+func (x *CheckRemoteRequest) GetProbe() string {
+	if x != nil {
+		return x.Probe
+	}
+	return ""
+}
+
+type CheckRemoteResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckRemoteResponse) Reset() {
+	*x = CheckRemoteResponse{}
+	mi := &file_atoll_proto_msgTypes[156]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckRemoteResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckRemoteResponse) ProtoMessage() {}
+
+func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[156]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckRemoteResponse.ProtoReflect.Descriptor instead.
+func (*CheckRemoteResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{156}
+}
+
+type ListRemotesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRemotesRequest) Reset() {
+	*x = ListRemotesRequest{}
+	mi := &file_atoll_proto_msgTypes[157]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRemotesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRemotesRequest) ProtoMessage() {}
+
+func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[157]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRemotesRequest.ProtoReflect.Descriptor instead.
+func (*ListRemotesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{157}
+}
+
+type ListRemotesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remotes       []*Remote              `protobuf:"bytes,1,rep,name=remotes,proto3" json:"remotes,omitempty"`
+	Summaries     []*RemoteSummary       `protobuf:"bytes,2,rep,name=summaries,proto3" json:"summaries,omitempty"` // in the same order
+	Media         []*CopyState           `protobuf:"bytes,3,rep,name=media,proto3" json:"media,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRemotesResponse) Reset() {
+	*x = ListRemotesResponse{}
+	mi := &file_atoll_proto_msgTypes[158]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRemotesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRemotesResponse) ProtoMessage() {}
+
+func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[158]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRemotesResponse.ProtoReflect.Descriptor instead.
+func (*ListRemotesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{158}
+}
+
+func (x *ListRemotesResponse) GetRemotes() []*Remote {
+	if x != nil {
+		return x.Remotes
+	}
+	return nil
+}
+
+func (x *ListRemotesResponse) GetSummaries() []*RemoteSummary {
+	if x != nil {
+		return x.Summaries
+	}
+	return nil
+}
+
+func (x *ListRemotesResponse) GetMedia() []*CopyState {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+type SetRemoteRateRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Rate          int64                  `protobuf:"varint,2,opt,name=rate,proto3" json:"rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRemoteRateRequest) Reset() {
+	*x = SetRemoteRateRequest{}
+	mi := &file_atoll_proto_msgTypes[159]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRemoteRateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRemoteRateRequest) ProtoMessage() {}
+
+func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[159]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRemoteRateRequest.ProtoReflect.Descriptor instead.
+func (*SetRemoteRateRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{159}
+}
+
+func (x *SetRemoteRateRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetRemoteRateRequest) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+type RemoveRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveRemoteRequest) Reset() {
+	*x = RemoveRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[160]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveRemoteRequest) ProtoMessage() {}
+
+func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[160]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveRemoteRequest.ProtoReflect.Descriptor instead.
+func (*RemoveRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{160}
+}
+
+func (x *RemoveRemoteRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RemoveRemoteRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+type RemoveRemoteResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveRemoteResponse) Reset() {
+	*x = RemoveRemoteResponse{}
+	mi := &file_atoll_proto_msgTypes[161]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveRemoteResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveRemoteResponse) ProtoMessage() {}
+
+func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[161]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveRemoteResponse.ProtoReflect.Descriptor instead.
+func (*RemoveRemoteResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{161}
+}
+
+type CopyToRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Media         []string               `protobuf:"bytes,2,rep,name=media,proto3" json:"media,omitempty"` // NAME or NAME@VERSION
+	Rate          int64                  `protobuf:"varint,3,opt,name=rate,proto3" json:"rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyToRemoteRequest) Reset() {
+	*x = CopyToRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[162]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyToRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyToRemoteRequest) ProtoMessage() {}
+
+func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[162]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyToRemoteRequest.ProtoReflect.Descriptor instead.
+func (*CopyToRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{162}
+}
+
+func (x *CopyToRemoteRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *CopyToRemoteRequest) GetMedia() []string {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+func (x *CopyToRemoteRequest) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+type SetRemoteScheduleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Keep          string                 `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"` // empty: as the medium's schedule says now
+	Off           bool                   `protobuf:"varint,4,opt,name=off,proto3" json:"off,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRemoteScheduleRequest) Reset() {
+	*x = SetRemoteScheduleRequest{}
+	mi := &file_atoll_proto_msgTypes[163]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRemoteScheduleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRemoteScheduleRequest) ProtoMessage() {}
+
+func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[163]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRemoteScheduleRequest.ProtoReflect.Descriptor instead.
+func (*SetRemoteScheduleRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{163}
+}
+
+func (x *SetRemoteScheduleRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *SetRemoteScheduleRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetRemoteScheduleRequest) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *SetRemoteScheduleRequest) GetOff() bool {
+	if x != nil {
+		return x.Off
+	}
+	return false
+}
+
+type ListCopiesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // empty: of all media
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCopiesRequest) Reset() {
+	*x = ListCopiesRequest{}
+	mi := &file_atoll_proto_msgTypes[164]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCopiesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCopiesRequest) ProtoMessage() {}
+
+func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[164]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
+func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{164}
+}
+
+func (x *ListCopiesRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *ListCopiesRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ListCopiesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Copies        []*Copy                `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty"`    // by name, then the oldest first
+	Omitted       int32                  `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"` // beyond the first 100,000
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCopiesResponse) Reset() {
+	*x = ListCopiesResponse{}
+	mi := &file_atoll_proto_msgTypes[165]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCopiesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCopiesResponse) ProtoMessage() {}
+
+func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[165]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
+func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{165}
+}
+
+func (x *ListCopiesResponse) GetCopies() []*Copy {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *ListCopiesResponse) GetOmitted() int32 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
+type VerifyRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Copy          string                 `protobuf:"bytes,2,opt,name=copy,proto3" json:"copy,omitempty"`  // NAME, NAME@VERSION or an id; empty: all
+	Read          bool                   `protobuf:"varint,3,opt,name=read,proto3" json:"read,omitempty"` // download and check all data
+	Rate          int64                  `protobuf:"varint,4,opt,name=rate,proto3" json:"rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyRemoteRequest) Reset() {
+	*x = VerifyRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[166]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyRemoteRequest) ProtoMessage() {}
+
+func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[166]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
+func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{166}
+}
+
+func (x *VerifyRemoteRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *VerifyRemoteRequest) GetCopy() string {
+	if x != nil {
+		return x.Copy
+	}
+	return ""
+}
+
+func (x *VerifyRemoteRequest) GetRead() bool {
+	if x != nil {
+		return x.Read
+	}
+	return false
+}
+
+func (x *VerifyRemoteRequest) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+type RestoreFromRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                  // NAME for its newest copy, NAME@VERSION or an id
+	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`                       // instead: every name that is free here
+	NewName       string                 `protobuf:"bytes,4,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"` // for a single copy
+	At            *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=at,proto3" json:"at,omitempty"`                          // ignore versions that were made later
+	Redundancy    string                 `protobuf:"bytes,6,opt,name=redundancy,proto3" json:"redundancy,omitempty"`          // empty: as the original's
+	Rate          int64                  `protobuf:"varint,7,opt,name=rate,proto3" json:"rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreFromRemoteRequest) Reset() {
+	*x = RestoreFromRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[167]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreFromRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreFromRemoteRequest) ProtoMessage() {}
+
+func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[167]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
+func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{167}
+}
+
+func (x *RestoreFromRemoteRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *RestoreFromRemoteRequest) GetCopies() []string {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *RestoreFromRemoteRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+func (x *RestoreFromRemoteRequest) GetNewName() string {
+	if x != nil {
+		return x.NewName
+	}
+	return ""
+}
+
+func (x *RestoreFromRemoteRequest) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *RestoreFromRemoteRequest) GetRedundancy() string {
+	if x != nil {
+		return x.Redundancy
+	}
+	return ""
+}
+
+func (x *RestoreFromRemoteRequest) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+type PruneRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                // NAME for all its copies, NAME@VERSION or an id
+	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only list them, in notes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PruneRemoteRequest) Reset() {
+	*x = PruneRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[168]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PruneRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PruneRemoteRequest) ProtoMessage() {}
+
+func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[168]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
+func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{168}
+}
+
+func (x *PruneRemoteRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *PruneRemoteRequest) GetCopies() []string {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *PruneRemoteRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
 type MountRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // of a file system, or NAME@VERSION to read
@@ -9661,7 +11157,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9673,7 +11169,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9686,7 +11182,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *MountRequest) GetName() string {
@@ -9744,7 +11240,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9756,7 +11252,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9769,7 +11265,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *MountInfo) GetName() string {
@@ -9817,7 +11313,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9829,7 +11325,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9842,7 +11338,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -9867,7 +11363,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9879,7 +11375,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9892,7 +11388,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 type ListMountsRequest struct {
@@ -9903,7 +11399,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9915,7 +11411,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9928,7 +11424,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 type ListMountsResponse struct {
@@ -9940,7 +11436,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9952,7 +11448,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9965,7 +11461,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{153}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -9984,7 +11480,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9996,7 +11492,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10009,7 +11505,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{154}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -10031,7 +11527,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10043,7 +11539,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10056,7 +11552,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{155}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -10107,7 +11603,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10119,7 +11615,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10132,7 +11628,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{156}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -10229,7 +11725,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10241,7 +11737,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10254,7 +11750,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{157}
+	return file_atoll_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -10280,7 +11776,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10292,7 +11788,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10305,7 +11801,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{158}
+	return file_atoll_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -10324,7 +11820,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10336,7 +11832,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10349,7 +11845,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{159}
+	return file_atoll_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -10367,7 +11863,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10379,7 +11875,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10392,7 +11888,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{160}
+	return file_atoll_proto_rawDescGZIP(), []int{181}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -10412,7 +11908,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10424,7 +11920,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10437,7 +11933,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{161}
+	return file_atoll_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -10505,7 +12001,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10517,7 +12013,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10530,7 +12026,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{162}
+	return file_atoll_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -10556,7 +12052,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10568,7 +12064,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10581,7 +12077,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{163}
+	return file_atoll_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -10646,7 +12142,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10658,7 +12154,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10671,7 +12167,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{164}
+	return file_atoll_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -10760,7 +12256,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10772,7 +12268,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10785,7 +12281,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{165}
+	return file_atoll_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -10806,7 +12302,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10818,7 +12314,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10831,7 +12327,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{166}
+	return file_atoll_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -10871,7 +12367,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10883,7 +12379,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10896,7 +12392,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{167}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *Client) GetProtocol() string {
@@ -10977,7 +12473,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10989,7 +12485,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11002,7 +12498,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *Mirror) GetName() string {
@@ -11117,7 +12613,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11129,7 +12625,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11142,7 +12638,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -11196,7 +12692,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11208,7 +12704,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11221,7 +12717,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -11240,7 +12736,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11252,7 +12748,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11265,7 +12761,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -11285,7 +12781,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11297,7 +12793,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11310,7 +12806,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -11336,7 +12832,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11348,7 +12844,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11361,7 +12857,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -11381,7 +12877,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11393,7 +12889,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11406,7 +12902,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -11432,7 +12928,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11444,7 +12940,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11457,7 +12953,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -11476,7 +12972,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11488,7 +12984,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11501,7 +12997,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -11521,7 +13017,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11533,7 +13029,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11546,7 +13042,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -11573,7 +13069,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11585,7 +13081,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11598,7 +13094,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{178}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -11624,7 +13120,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11636,7 +13132,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11649,7 +13145,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{179}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -11671,7 +13167,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11683,7 +13179,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11696,7 +13192,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -11737,7 +13233,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11749,7 +13245,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11762,7 +13258,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -11792,7 +13288,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11804,7 +13300,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11817,7 +13313,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -11869,7 +13365,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11881,7 +13377,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11894,7 +13390,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -11945,7 +13441,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11957,7 +13453,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11970,7 +13466,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -12021,7 +13517,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12033,7 +13529,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12046,7 +13542,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -12098,7 +13594,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12110,7 +13606,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12123,7 +13619,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -12181,7 +13677,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12193,7 +13689,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12206,7 +13702,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -12251,7 +13747,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12263,7 +13759,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12276,7 +13772,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -12330,7 +13826,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12342,7 +13838,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12355,7 +13851,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -12376,7 +13872,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12388,7 +13884,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12401,7 +13897,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -12439,7 +13935,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12451,7 +13947,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12464,7 +13960,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -12522,7 +14018,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12534,7 +14030,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12547,7 +14043,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -12584,7 +14080,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12596,7 +14092,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12609,7 +14105,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *Key) GetKey() []byte {
@@ -12660,7 +14156,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12672,7 +14168,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12685,7 +14181,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -12735,7 +14231,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12747,7 +14243,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12760,7 +14256,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -12807,7 +14303,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12819,7 +14315,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12832,7 +14328,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -12895,7 +14391,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12907,7 +14403,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12920,7 +14416,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -12953,7 +14449,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12965,7 +14461,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12978,7 +14474,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -12996,7 +14492,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13008,7 +14504,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13021,7 +14517,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 type AddNodeResponse struct {
@@ -13034,7 +14530,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13046,7 +14542,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13059,7 +14555,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -13084,7 +14580,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vErrorDetail\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\tR\x04hint\"\x12\n" +
-	"\x10GetStatusRequest\"\xb8\b\n" +
+	"\x10GetStatusRequest\"\xeb\b\n" +
 	"\x11GetStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
@@ -13119,7 +14615,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x13media_below_default\x18\x1b \x01(\x05R\x11mediaBelowDefault\x12$\n" +
 	"\x0eraw_used_bytes\x18\x1c \x01(\x03R\frawUsedBytes\x12,\n" +
 	"\x12raw_reserved_bytes\x18\x1d \x01(\x03R\x10rawReservedBytes\x122\n" +
-	"\x15raw_reclaimable_bytes\x18\x1e \x01(\x03R\x13rawReclaimableBytes\"w\n" +
+	"\x15raw_reclaimable_bytes\x18\x1e \x01(\x03R\x13rawReclaimableBytes\x121\n" +
+	"\aremotes\x18x \x03(\v2\x17.atoll.v1.RemoteSummaryR\aremotes\"w\n" +
 	"\aProblem\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x16\n" +
@@ -13384,7 +14881,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x03R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xb4\v\n" +
+	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\x8e\f\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -13431,7 +14928,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\vquota_bytes\x18! \x01(\x03R\n" +
 	"quotaBytes\x12\x16\n" +
 	"\x06server\x18\" \x01(\tR\x06server\x126\n" +
-	"\vattachments\x18# \x03(\v2\x14.atoll.v1.AttachmentR\vattachments\x12\x17\n" +
+	"\vattachments\x18# \x03(\v2\x14.atoll.v1.AttachmentR\vattachments\x128\n" +
+	"\rremote_copies\x18x \x03(\v2\x13.atoll.v1.CopyStateR\fremoteCopies\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18y \x01(\bR\n" +
+	"incomplete\x12\x17\n" +
 	"\x06mirror\x18\x8c\x01 \x01(\tR\x06mirror\x12&\n" +
 	"\x0emirror_version\x18\x8d\x01 \x01(\x04R\rmirrorVersion\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
@@ -13869,7 +15370,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\aexpires\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\"'\n" +
 	"\x11DeleteUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x14\n" +
-	"\x12DeleteUserResponse\"\xa8\x02\n" +
+	"\x12DeleteUserResponse\"\xd6\x02\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04what\x18\x02 \x01(\tR\x04what\x12\x12\n" +
@@ -13882,7 +15383,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05error\x18\t \x01(\tR\x05error\x124\n" +
 	"\astarted\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x120\n" +
-	"\x05ended\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\"$\n" +
+	"\x05ended\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\x12,\n" +
+	"\x06remote\x18x \x01(\v2\x14.atoll.v1.RemoteWorkR\x06remote\"$\n" +
 	"\x10ListTasksRequest\x12\x10\n" +
 	"\x03all\x18\x01 \x01(\bR\x03all\"9\n" +
 	"\x11ListTasksResponse\x12$\n" +
@@ -13890,7 +15392,125 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0eGetTaskRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"#\n" +
 	"\x11CancelTaskRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\x95\x01\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xca\x02\n" +
+	"\x06Remote\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x16\n" +
+	"\x06region\x18\x04 \x01(\tR\x06region\x12)\n" +
+	"\x10credentials_file\x18\x05 \x01(\tR\x0fcredentialsFile\x12\x19\n" +
+	"\bkey_file\x18\x06 \x01(\tR\akeyFile\x12\x17\n" +
+	"\aca_file\x18\a \x01(\tR\x06caFile\x12 \n" +
+	"\vunencrypted\x18\b \x01(\bR\vunencrypted\x12\x12\n" +
+	"\x04rate\x18\t \x01(\x03R\x04rate\x12\x1b\n" +
+	"\tread_only\x18\n" +
+	" \x01(\bR\breadOnly\x124\n" +
+	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\"\xfe\x02\n" +
+	"\tCopyState\x12\x16\n" +
+	"\x06medium\x18\x01 \x01(\tR\x06medium\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
+	"\x06remote\x18\x03 \x01(\tR\x06remote\x12\x18\n" +
+	"\aversion\x18\x04 \x01(\x04R\aversion\x12.\n" +
+	"\x04time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x126\n" +
+	"\bfinished\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\bfinished\x125\n" +
+	"\binterval\x18\a \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x12\n" +
+	"\x04keep\x18\b \x01(\tR\x04keep\x12\x18\n" +
+	"\aoverdue\x18\t \x01(\bR\aoverdue\x12\x16\n" +
+	"\x06failed\x18\n" +
+	" \x01(\bR\x06failed\x12\x14\n" +
+	"\x05error\x18\v \x01(\tR\x05error\x12\x18\n" +
+	"\atrashed\x18\f \x01(\bR\atrashed\"\x80\x01\n" +
+	"\rRemoteSummary\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05media\x18\x02 \x01(\x05R\x05media\x12\x18\n" +
+	"\aoverdue\x18\x03 \x01(\x05R\aoverdue\x12+\n" +
+	"\x06oldest\x18\x04 \x01(\v2\x13.atoll.v1.CopyStateR\x06oldest\"\xd0\x03\n" +
+	"\x04Copy\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x14\n" +
+	"\x05owner\x18\x04 \x01(\tR\x05owner\x12\x18\n" +
+	"\aversion\x18\x05 \x01(\x04R\aversion\x12!\n" +
+	"\fversion_name\x18\x06 \x01(\tR\vversionName\x12\x12\n" +
+	"\x04memo\x18\a \x01(\tR\x04memo\x12.\n" +
+	"\x04time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x126\n" +
+	"\bfinished\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\bfinished\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\n" +
+	" \x01(\x03R\tsizeBytes\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\v \x01(\x03R\tusedBytes\x12\x1d\n" +
+	"\n" +
+	"sent_bytes\x18\f \x01(\x03R\tsentBytes\x12\x1c\n" +
+	"\tscheduled\x18\r \x01(\bR\tscheduled\x12\x18\n" +
+	"\adamaged\x18\x0e \x01(\bR\adamaged\x12\x16\n" +
+	"\x06source\x18\x0f \x01(\tR\x06source\x12\x14\n" +
+	"\x05group\x18\x10 \x01(\tR\x05group\"\xcc\x01\n" +
+	"\n" +
+	"RemoteWork\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
+	"\x06medium\x18\x02 \x01(\tR\x06medium\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x17\n" +
+	"\acopy_id\x18\x04 \x01(\tR\x06copyId\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x12\x14\n" +
+	"\x05notes\x18\x06 \x03(\tR\x05notes\x12/\n" +
+	"\afailure\x18\a \x01(\v2\x15.atoll.v1.ErrorDetailR\afailure\"c\n" +
+	"\vRemoteTasks\x12$\n" +
+	"\x05tasks\x18\x01 \x03(\v2\x0e.atoll.v1.TaskR\x05tasks\x12\x14\n" +
+	"\x05notes\x18\x02 \x03(\tR\x05notes\x12\x18\n" +
+	"\aomitted\x18\x03 \x01(\x05R\aomitted\"<\n" +
+	"\x10AddRemoteRequest\x12(\n" +
+	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\"T\n" +
+	"\x12CheckRemoteRequest\x12(\n" +
+	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\x12\x14\n" +
+	"\x05probe\x18\x02 \x01(\tR\x05probe\"\x15\n" +
+	"\x13CheckRemoteResponse\"\x14\n" +
+	"\x12ListRemotesRequest\"\xa3\x01\n" +
+	"\x13ListRemotesResponse\x12*\n" +
+	"\aremotes\x18\x01 \x03(\v2\x10.atoll.v1.RemoteR\aremotes\x125\n" +
+	"\tsummaries\x18\x02 \x03(\v2\x17.atoll.v1.RemoteSummaryR\tsummaries\x12)\n" +
+	"\x05media\x18\x03 \x03(\v2\x13.atoll.v1.CopyStateR\x05media\">\n" +
+	"\x14SetRemoteRateRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04rate\x18\x02 \x01(\x03R\x04rate\"?\n" +
+	"\x13RemoveRemoteRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\"\x16\n" +
+	"\x14RemoveRemoteResponse\"W\n" +
+	"\x13CopyToRemoteRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x14\n" +
+	"\x05media\x18\x02 \x03(\tR\x05media\x12\x12\n" +
+	"\x04rate\x18\x03 \x01(\x03R\x04rate\"l\n" +
+	"\x18SetRemoteScheduleRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
+	"\x04keep\x18\x03 \x01(\tR\x04keep\x12\x10\n" +
+	"\x03off\x18\x04 \x01(\bR\x03off\"?\n" +
+	"\x11ListCopiesRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"V\n" +
+	"\x12ListCopiesResponse\x12&\n" +
+	"\x06copies\x18\x01 \x03(\v2\x0e.atoll.v1.CopyR\x06copies\x12\x18\n" +
+	"\aomitted\x18\x02 \x01(\x05R\aomitted\"i\n" +
+	"\x13VerifyRemoteRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
+	"\x04copy\x18\x02 \x01(\tR\x04copy\x12\x12\n" +
+	"\x04read\x18\x03 \x01(\bR\x04read\x12\x12\n" +
+	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\xd7\x01\n" +
+	"\x18RestoreFromRemoteRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
+	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x10\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\x12\x19\n" +
+	"\bnew_name\x18\x04 \x01(\tR\anewName\x12*\n" +
+	"\x02at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1e\n" +
+	"\n" +
+	"redundancy\x18\x06 \x01(\tR\n" +
+	"redundancy\x12\x12\n" +
+	"\x04rate\x18\a \x01(\x03R\x04rate\"]\n" +
+	"\x12PruneRemoteRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
+	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x17\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x95\x01\n" +
 	"\fMountRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x10\n" +
@@ -14254,7 +15874,20 @@ const file_atoll_proto_rawDesc = "" +
 	"\tListTasks\x12\x1a.atoll.v1.ListTasksRequest\x1a\x1b.atoll.v1.ListTasksResponse\x123\n" +
 	"\aGetTask\x12\x18.atoll.v1.GetTaskRequest\x1a\x0e.atoll.v1.Task\x129\n" +
 	"\n" +
-	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xcd\x01\n" +
+	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xab\x06\n" +
+	"\rRemoteService\x129\n" +
+	"\tAddRemote\x12\x1a.atoll.v1.AddRemoteRequest\x1a\x10.atoll.v1.Remote\x12J\n" +
+	"\vCheckRemote\x12\x1c.atoll.v1.CheckRemoteRequest\x1a\x1d.atoll.v1.CheckRemoteResponse\x12J\n" +
+	"\vListRemotes\x12\x1c.atoll.v1.ListRemotesRequest\x1a\x1d.atoll.v1.ListRemotesResponse\x12A\n" +
+	"\rSetRemoteRate\x12\x1e.atoll.v1.SetRemoteRateRequest\x1a\x10.atoll.v1.Remote\x12M\n" +
+	"\fRemoveRemote\x12\x1d.atoll.v1.RemoveRemoteRequest\x1a\x1e.atoll.v1.RemoveRemoteResponse\x12D\n" +
+	"\fCopyToRemote\x12\x1d.atoll.v1.CopyToRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12L\n" +
+	"\x11SetRemoteSchedule\x12\".atoll.v1.SetRemoteScheduleRequest\x1a\x13.atoll.v1.CopyState\x12G\n" +
+	"\n" +
+	"ListCopies\x12\x1b.atoll.v1.ListCopiesRequest\x1a\x1c.atoll.v1.ListCopiesResponse\x12D\n" +
+	"\fVerifyRemote\x12\x1d.atoll.v1.VerifyRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12N\n" +
+	"\x11RestoreFromRemote\x12\".atoll.v1.RestoreFromRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12B\n" +
+	"\vPruneRemote\x12\x1c.atoll.v1.PruneRemoteRequest\x1a\x15.atoll.v1.RemoteTasks2\xcd\x01\n" +
 	"\fMountService\x124\n" +
 	"\x05Mount\x12\x16.atoll.v1.MountRequest\x1a\x13.atoll.v1.MountInfo\x12>\n" +
 	"\aUnmount\x12\x18.atoll.v1.UnmountRequest\x1a\x19.atoll.v1.UnmountResponse\x12G\n" +
@@ -14300,7 +15933,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 210)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 231)
 var file_atoll_proto_goTypes = []any{
 	(*ErrorDetail)(nil),               // 0: atoll.v1.ErrorDetail
 	(*GetStatusRequest)(nil),          // 1: atoll.v1.GetStatusRequest
@@ -14450,403 +16083,465 @@ var file_atoll_proto_goTypes = []any{
 	(*ListTasksResponse)(nil),         // 145: atoll.v1.ListTasksResponse
 	(*GetTaskRequest)(nil),            // 146: atoll.v1.GetTaskRequest
 	(*CancelTaskRequest)(nil),         // 147: atoll.v1.CancelTaskRequest
-	(*MountRequest)(nil),              // 148: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 149: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 150: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 151: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 152: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 153: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 154: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 155: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 156: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 157: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 158: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 159: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 160: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 161: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 162: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 163: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 164: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 165: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 166: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 167: atoll.v1.Client
-	(*Mirror)(nil),                    // 168: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),       // 169: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),        // 170: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),       // 171: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),       // 172: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),         // 173: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),      // 174: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),       // 175: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),       // 176: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),      // 177: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),       // 178: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),      // 179: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),        // 180: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),       // 181: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),              // 182: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),              // 183: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),     // 184: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),    // 185: atoll.v1.ExchangeMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 186: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 187: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 188: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 189: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 190: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 191: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 192: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 193: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 194: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 195: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 196: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 197: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 198: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 199: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 200: atoll.v1.AddNodeResponse
-	nil,                               // 201: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 202: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 203: atoll.v1.Version.PropertiesEntry
-	nil,                               // 204: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 205: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 206: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 207: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 208: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 209: atoll.v1.MirrorMedium.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 210: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 211: google.protobuf.Duration
+	(*Remote)(nil),                    // 148: atoll.v1.Remote
+	(*CopyState)(nil),                 // 149: atoll.v1.CopyState
+	(*RemoteSummary)(nil),             // 150: atoll.v1.RemoteSummary
+	(*Copy)(nil),                      // 151: atoll.v1.Copy
+	(*RemoteWork)(nil),                // 152: atoll.v1.RemoteWork
+	(*RemoteTasks)(nil),               // 153: atoll.v1.RemoteTasks
+	(*AddRemoteRequest)(nil),          // 154: atoll.v1.AddRemoteRequest
+	(*CheckRemoteRequest)(nil),        // 155: atoll.v1.CheckRemoteRequest
+	(*CheckRemoteResponse)(nil),       // 156: atoll.v1.CheckRemoteResponse
+	(*ListRemotesRequest)(nil),        // 157: atoll.v1.ListRemotesRequest
+	(*ListRemotesResponse)(nil),       // 158: atoll.v1.ListRemotesResponse
+	(*SetRemoteRateRequest)(nil),      // 159: atoll.v1.SetRemoteRateRequest
+	(*RemoveRemoteRequest)(nil),       // 160: atoll.v1.RemoveRemoteRequest
+	(*RemoveRemoteResponse)(nil),      // 161: atoll.v1.RemoveRemoteResponse
+	(*CopyToRemoteRequest)(nil),       // 162: atoll.v1.CopyToRemoteRequest
+	(*SetRemoteScheduleRequest)(nil),  // 163: atoll.v1.SetRemoteScheduleRequest
+	(*ListCopiesRequest)(nil),         // 164: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),        // 165: atoll.v1.ListCopiesResponse
+	(*VerifyRemoteRequest)(nil),       // 166: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),  // 167: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),        // 168: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),              // 169: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 170: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 171: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 172: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 173: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 174: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 175: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 176: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 177: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 178: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 179: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 180: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 181: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 182: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 183: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 184: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 185: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 186: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 187: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 188: atoll.v1.Client
+	(*Mirror)(nil),                    // 189: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),       // 190: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),        // 191: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),       // 192: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),       // 193: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),         // 194: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),      // 195: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),       // 196: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),       // 197: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),      // 198: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),       // 199: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),      // 200: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),        // 201: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),       // 202: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),              // 203: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),              // 204: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),     // 205: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),    // 206: atoll.v1.ExchangeMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 207: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 208: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 209: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 210: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 211: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 212: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 213: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 214: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 215: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 216: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 217: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 218: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 219: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 220: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 221: atoll.v1.AddNodeResponse
+	nil,                               // 222: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 223: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 224: atoll.v1.Version.PropertiesEntry
+	nil,                               // 225: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 226: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 227: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 228: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 229: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 230: atoll.v1.MirrorMedium.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 231: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 232: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	7,   // 0: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	210, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	231, // 1: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	4,   // 2: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	5,   // 3: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	6,   // 4: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	3,   // 5: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
-	211, // 6: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	210, // 7: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	210, // 8: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
-	10,  // 9: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	211, // 10: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	210, // 11: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
-	11,  // 12: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
-	16,  // 13: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	211, // 14: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
-	21,  // 15: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	211, // 16: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	210, // 17: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
-	28,  // 18: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
-	43,  // 19: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
-	39,  // 20: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	210, // 21: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	210, // 22: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	211, // 23: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	210, // 24: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	210, // 25: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
-	47,  // 26: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	210, // 27: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	210, // 28: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	210, // 29: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	210, // 30: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	210, // 31: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
-	56,  // 32: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
-	58,  // 33: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
-	57,  // 34: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	211, // 35: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	211, // 36: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	210, // 37: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	201, // 38: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	121, // 39: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	210, // 40: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	60,  // 41: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	210, // 42: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
-	60,  // 43: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	60,  // 44: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	202, // 45: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	121, // 46: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	59,  // 47: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
-	59,  // 48: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	210, // 49: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	210, // 50: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	203, // 51: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	204, // 52: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	79,  // 53: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	80,  // 54: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	79,  // 55: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	79,  // 56: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	79,  // 57: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	79,  // 58: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	205, // 59: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	97,  // 60: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	101, // 61: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	100, // 62: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	206, // 63: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	210, // 64: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	207, // 65: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	111, // 66: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	208, // 67: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	122, // 68: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	122, // 69: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	122, // 70: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	122, // 71: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	122, // 72: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	122, // 73: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	121, // 74: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	210, // 75: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	210, // 76: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	210, // 77: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	210, // 78: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	126, // 79: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	210, // 80: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	210, // 81: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	133, // 82: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	211, // 83: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	210, // 84: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	210, // 85: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	210, // 86: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	143, // 87: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	149, // 88: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	211, // 89: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	210, // 90: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	210, // 91: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	211, // 92: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	156, // 93: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	210, // 94: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	157, // 95: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	157, // 96: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	157, // 97: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	157, // 98: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	157, // 99: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	210, // 100: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	3,   // 101: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	164, // 102: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	167, // 103: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	210, // 104: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	211, // 105: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	210, // 106: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	211, // 107: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	168, // 108: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	211, // 109: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	168, // 110: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	211, // 111: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	182, // 112: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	183, // 113: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	209, // 114: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	211, // 115: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	210, // 116: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	183, // 117: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	101, // 118: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	190, // 119: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	210, // 120: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	193, // 121: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	210, // 122: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	193, // 123: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	196, // 124: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	210, // 125: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	196, // 126: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	211, // 127: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	1,   // 128: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	8,   // 129: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	12,  // 130: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	13,  // 131: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	14,  // 132: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	19,  // 133: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	22,  // 134: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	24,  // 135: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	17,  // 136: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	26,  // 137: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	29,  // 138: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	30,  // 139: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	31,  // 140: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	33,  // 141: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	35,  // 142: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	37,  // 143: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	44,  // 144: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	40,  // 145: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	41,  // 146: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	45,  // 147: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	48,  // 148: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	50,  // 149: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	53,  // 150: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	54,  // 151: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	65,  // 152: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	69,  // 153: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	73,  // 154: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	70,  // 155: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	74,  // 156: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	75,  // 157: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	77,  // 158: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	66,  // 159: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	67,  // 160: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	68,  // 161: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	61,  // 162: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	63,  // 163: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	80,  // 164: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	82,  // 165: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	84,  // 166: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	85,  // 167: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	87,  // 168: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	88,  // 169: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	90,  // 170: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	91,  // 171: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	93,  // 172: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	94,  // 173: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	95,  // 174: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	98,  // 175: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	102, // 176: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	104, // 177: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	106, // 178: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	107, // 179: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	109, // 180: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	112, // 181: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	113, // 182: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	115, // 183: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	117, // 184: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	118, // 185: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	119, // 186: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	120, // 187: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	125, // 188: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	123, // 189: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	127, // 190: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	128, // 191: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	130, // 192: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	131, // 193: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	134, // 194: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	135, // 195: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	137, // 196: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	141, // 197: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	138, // 198: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	139, // 199: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	144, // 200: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	146, // 201: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	147, // 202: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	148, // 203: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	150, // 204: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	152, // 205: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	169, // 206: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	170, // 207: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	172, // 208: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	173, // 209: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	174, // 210: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	175, // 211: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	176, // 212: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	178, // 213: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	180, // 214: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	184, // 215: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	186, // 216: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	188, // 217: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	154, // 218: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	158, // 219: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	160, // 220: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	162, // 221: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	165, // 222: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	191, // 223: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	194, // 224: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	197, // 225: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	199, // 226: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	2,   // 227: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	9,   // 228: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	10,  // 229: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	10,  // 230: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	15,  // 231: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	20,  // 232: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	23,  // 233: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	25,  // 234: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	18,  // 235: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	27,  // 236: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	27,  // 237: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	27,  // 238: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	32,  // 239: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	34,  // 240: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	36,  // 241: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	38,  // 242: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	43,  // 243: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	38,  // 244: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	42,  // 245: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	46,  // 246: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	49,  // 247: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	51,  // 248: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	52,  // 249: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	55,  // 250: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	59,  // 251: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	72,  // 252: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	59,  // 253: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	71,  // 254: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	59,  // 255: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	76,  // 256: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	78,  // 257: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	59,  // 258: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	59,  // 259: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	59,  // 260: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	62,  // 261: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	64,  // 262: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	81,  // 263: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	83,  // 264: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	81,  // 265: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	86,  // 266: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	79,  // 267: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	89,  // 268: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	79,  // 269: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	92,  // 270: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	59,  // 271: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	143, // 272: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	96,  // 273: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	99,  // 274: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	103, // 275: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	105, // 276: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	79,  // 277: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	108, // 278: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	110, // 279: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	111, // 280: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	114, // 281: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	116, // 282: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	111, // 283: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	111, // 284: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	111, // 285: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	111, // 286: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	121, // 287: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	124, // 288: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	126, // 289: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	129, // 290: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	111, // 291: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	132, // 292: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	133, // 293: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	136, // 294: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	133, // 295: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	142, // 296: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	133, // 297: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	140, // 298: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	145, // 299: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	143, // 300: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	143, // 301: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	149, // 302: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	151, // 303: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	153, // 304: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	168, // 305: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	171, // 306: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	168, // 307: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	168, // 308: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	168, // 309: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	168, // 310: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	177, // 311: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	179, // 312: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	181, // 313: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	185, // 314: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	187, // 315: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	189, // 316: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	155, // 317: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	159, // 318: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	161, // 319: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	163, // 320: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	166, // 321: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	192, // 322: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	195, // 323: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	198, // 324: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	200, // 325: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	227, // [227:326] is the sub-list for method output_type
-	128, // [128:227] is the sub-list for method input_type
-	128, // [128:128] is the sub-list for extension type_name
-	128, // [128:128] is the sub-list for extension extendee
-	0,   // [0:128] is the sub-list for field type_name
+	150, // 6: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
+	232, // 7: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	231, // 8: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	231, // 9: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	10,  // 10: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
+	232, // 11: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	231, // 12: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	11,  // 13: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
+	16,  // 14: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
+	232, // 15: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	21,  // 16: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
+	232, // 17: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	231, // 18: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	28,  // 19: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
+	43,  // 20: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
+	39,  // 21: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
+	231, // 22: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	231, // 23: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	232, // 24: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	231, // 25: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	231, // 26: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	47,  // 27: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
+	231, // 28: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	231, // 29: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	231, // 30: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	231, // 31: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	231, // 32: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	56,  // 33: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
+	58,  // 34: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
+	57,  // 35: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
+	232, // 36: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	232, // 37: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	231, // 38: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	222, // 39: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	121, // 40: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	231, // 41: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	60,  // 42: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
+	149, // 43: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	231, // 44: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	60,  // 45: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	60,  // 46: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	223, // 47: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	121, // 48: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	59,  // 49: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	59,  // 50: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	231, // 51: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	231, // 52: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	224, // 53: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	225, // 54: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	79,  // 55: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	80,  // 56: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	79,  // 57: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	79,  // 58: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	79,  // 59: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	79,  // 60: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	226, // 61: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	97,  // 62: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	101, // 63: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	100, // 64: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	227, // 65: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	231, // 66: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	228, // 67: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	111, // 68: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	229, // 69: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	122, // 70: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	122, // 71: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	122, // 72: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	122, // 73: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	122, // 74: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	122, // 75: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	121, // 76: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	231, // 77: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	231, // 78: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	231, // 79: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	231, // 80: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	126, // 81: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	231, // 82: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	231, // 83: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	133, // 84: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	232, // 85: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	231, // 86: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	231, // 87: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	231, // 88: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	152, // 89: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	143, // 90: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	231, // 91: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	231, // 92: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	231, // 93: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	232, // 94: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	149, // 95: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	231, // 96: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	231, // 97: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	0,   // 98: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	143, // 99: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	148, // 100: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	148, // 101: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	148, // 102: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	150, // 103: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	149, // 104: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	151, // 105: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	231, // 106: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	170, // 107: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	232, // 108: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	231, // 109: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	231, // 110: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	232, // 111: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	177, // 112: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	231, // 113: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	178, // 114: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	178, // 115: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	178, // 116: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	178, // 117: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	178, // 118: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	231, // 119: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	3,   // 120: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	185, // 121: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	188, // 122: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	231, // 123: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	232, // 124: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	231, // 125: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	232, // 126: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	189, // 127: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	232, // 128: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	189, // 129: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	232, // 130: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	203, // 131: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	204, // 132: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	230, // 133: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	232, // 134: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	231, // 135: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	204, // 136: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	101, // 137: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	211, // 138: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	231, // 139: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	214, // 140: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	231, // 141: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	214, // 142: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	217, // 143: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	231, // 144: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	217, // 145: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	232, // 146: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	1,   // 147: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	8,   // 148: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	12,  // 149: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	13,  // 150: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	14,  // 151: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	19,  // 152: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	22,  // 153: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	24,  // 154: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	17,  // 155: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	26,  // 156: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	29,  // 157: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	30,  // 158: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	31,  // 159: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	33,  // 160: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	35,  // 161: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	37,  // 162: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	44,  // 163: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	40,  // 164: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	41,  // 165: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	45,  // 166: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	48,  // 167: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	50,  // 168: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	53,  // 169: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	54,  // 170: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	65,  // 171: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	69,  // 172: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	73,  // 173: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	70,  // 174: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	74,  // 175: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	75,  // 176: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	77,  // 177: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	66,  // 178: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	67,  // 179: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	68,  // 180: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	61,  // 181: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	63,  // 182: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	80,  // 183: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	82,  // 184: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	84,  // 185: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	85,  // 186: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	87,  // 187: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	88,  // 188: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	90,  // 189: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	91,  // 190: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	93,  // 191: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	94,  // 192: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	95,  // 193: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	98,  // 194: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	102, // 195: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	104, // 196: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	106, // 197: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	107, // 198: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	109, // 199: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	112, // 200: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	113, // 201: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	115, // 202: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	117, // 203: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	118, // 204: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	119, // 205: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	120, // 206: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	125, // 207: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	123, // 208: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	127, // 209: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	128, // 210: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	130, // 211: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	131, // 212: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	134, // 213: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	135, // 214: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	137, // 215: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	141, // 216: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	138, // 217: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	139, // 218: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	144, // 219: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	146, // 220: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	147, // 221: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	154, // 222: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	155, // 223: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	157, // 224: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	159, // 225: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	160, // 226: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	162, // 227: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	163, // 228: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	164, // 229: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	166, // 230: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	167, // 231: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	168, // 232: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	169, // 233: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	171, // 234: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	173, // 235: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	190, // 236: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	191, // 237: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	193, // 238: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	194, // 239: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	195, // 240: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	196, // 241: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	197, // 242: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	199, // 243: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	201, // 244: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	205, // 245: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	207, // 246: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	209, // 247: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	175, // 248: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	179, // 249: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	181, // 250: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	183, // 251: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	186, // 252: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	212, // 253: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	215, // 254: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	218, // 255: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	220, // 256: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	2,   // 257: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	9,   // 258: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	10,  // 259: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	10,  // 260: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	15,  // 261: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	20,  // 262: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	23,  // 263: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	25,  // 264: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	18,  // 265: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	27,  // 266: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	27,  // 267: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	27,  // 268: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	32,  // 269: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	34,  // 270: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	36,  // 271: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	38,  // 272: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	43,  // 273: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	38,  // 274: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	42,  // 275: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	46,  // 276: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	49,  // 277: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	51,  // 278: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	52,  // 279: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	55,  // 280: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	59,  // 281: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	72,  // 282: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	59,  // 283: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	71,  // 284: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	59,  // 285: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	76,  // 286: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	78,  // 287: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	59,  // 288: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	59,  // 289: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	59,  // 290: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	62,  // 291: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	64,  // 292: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	81,  // 293: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	83,  // 294: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	81,  // 295: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	86,  // 296: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	79,  // 297: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	89,  // 298: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	79,  // 299: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	92,  // 300: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	59,  // 301: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	143, // 302: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	96,  // 303: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	99,  // 304: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	103, // 305: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	105, // 306: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	79,  // 307: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	108, // 308: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	110, // 309: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	111, // 310: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	114, // 311: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	116, // 312: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	111, // 313: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	111, // 314: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	111, // 315: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	111, // 316: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	121, // 317: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	124, // 318: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	126, // 319: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	129, // 320: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	111, // 321: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	132, // 322: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	133, // 323: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	136, // 324: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	133, // 325: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	142, // 326: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	133, // 327: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	140, // 328: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	145, // 329: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	143, // 330: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	143, // 331: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	148, // 332: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	156, // 333: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	158, // 334: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	148, // 335: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	161, // 336: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	153, // 337: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	149, // 338: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	165, // 339: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	153, // 340: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	153, // 341: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	153, // 342: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	170, // 343: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	172, // 344: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	174, // 345: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	189, // 346: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	192, // 347: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	189, // 348: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	189, // 349: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	189, // 350: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	189, // 351: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	198, // 352: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	200, // 353: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	202, // 354: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	206, // 355: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	208, // 356: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	210, // 357: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	176, // 358: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	180, // 359: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	182, // 360: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	184, // 361: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	187, // 362: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	213, // 363: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	216, // 364: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	219, // 365: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	221, // 366: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	257, // [257:367] is the sub-list for method output_type
+	147, // [147:257] is the sub-list for method input_type
+	147, // [147:147] is the sub-list for extension type_name
+	147, // [147:147] is the sub-list for extension extendee
+	0,   // [0:147] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -14859,16 +16554,16 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[87].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[111].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[137].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[163].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[184].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   210,
+			NumMessages:   231,
 			NumExtensions: 0,
-			NumServices:   12,
+			NumServices:   13,
 		},
 		GoTypes:           file_atoll_proto_goTypes,
 		DependencyIndexes: file_atoll_proto_depIdxs,
