@@ -93,6 +93,7 @@ var layers = map[string]int{
 	"internal/maintenance":    11,
 	"internal/offsite":        11,
 	"internal/frontend":       11,
+	"internal/mirror":         11,
 	"internal/service":        12,
 	"internal/frontend/nbd":   13,
 	"internal/frontend/redis": 13,

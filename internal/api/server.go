@@ -54,6 +54,7 @@ type Backend interface {
 	Versions
 	Names
 	Trash
+	Mirrors
 	Users
 	Tasks
 	Remotes
@@ -187,6 +188,7 @@ func serveCalls(mux *http.ServeMux, o Options) {
 	mux.Handle(atollv1connect.NewVersionServiceHandler(versionService{b}, opts...))
 	mux.Handle(atollv1connect.NewNamespaceServiceHandler(nameService{b}, opts...))
 	mux.Handle(atollv1connect.NewTrashServiceHandler(trashService{b}, opts...))
+	serveMirrors(mux, b, opts)
 	mux.Handle(atollv1connect.NewUserServiceHandler(userService{b}, opts...))
 	mux.Handle(atollv1connect.NewTaskServiceHandler(taskService{b}, opts...))
 	mux.Handle(atollv1connect.NewRemoteServiceHandler(remoteService{b}, opts...))
@@ -274,6 +276,8 @@ func limitOf(procedure string) time.Duration {
 	case atollv1connect.VolumeServiceCheckVolumeProcedure, atollv1connect.VersionServiceDiffProcedure,
 		atollv1connect.VersionServiceListVersionsProcedure, atollv1connect.MemberServiceListEventsProcedure:
 		return longCall
+	case atollv1connect.MirrorServiceSyncMirrorProcedure, atollv1connect.MirrorServicePromoteMirrorProcedure, atollv1connect.MirrorServiceResyncMirrorProcedure:
+		return longCall
 	}
 	return otherCall
 }
@@ -317,7 +321,7 @@ func NotedKind(ctx context.Context, name string) string {
 }
 
 // looks are the first words of calls that change nothing that is worth a note.
-var looks = []string{"get", "list", "count", "diagnose", "check", "diff", "keep", "authenticate", "join", "parse", "watch"}
+var looks = []string{"get", "list", "count", "diagnose", "check", "diff", "keep", "authenticate", "join", "parse", "watch", "exchange"}
 
 // inWords turns "/atoll.v1.VolumeService/DeleteVolume" into "delete volume", and
 // tells whether the call changes something.

@@ -182,6 +182,7 @@ func (a *App) printVolume(v *atollv1.Volume) {
 	a.lineIf("versions", versionsLine(v))
 	a.lineIf("parent", v.Parent)
 	a.lineIf("schedule", v.Schedule)
+	a.lineIf("mirror", mirrorText(v))
 	for _, c := range v.RemoteCopies {
 		a.line("copy", "%s", copyLine(c))
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/maintenance"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/mirror"
 	"github.com/atollstore/atoll/internal/offsite"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/service"
@@ -26,6 +27,7 @@ type control struct {
 	*health.Monitor
 	*auth.Service
 	api.FileMounts
+	api.Mirrors
 }
 
 var _ api.Backend = (*control)(nil)
@@ -66,6 +68,10 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.frontends = s.newFrontends()
 	s.newControl()
 	s.onStop(s.control.Backend.Close)
+	mirrors := mirror.New(mirror.Options{
+		Catalog: s.cat, Media: s.volumes, Router: s.router, Control: s.control.Backend, Memory: s.memory, Session: s.session, Leads: s.leads, Log: s.log,
+	})
+	s.control.Mirrors = mirrors
 	if s.opts.offline {
 		return nil
 	}
@@ -75,6 +81,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 		Keys: s.keys, RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, Demo: s.opts.Demo,
 	})
 	s.wg.Go(func() { s.worker.Run(bg) })
+	s.wg.Go(func() { mirrors.Run(bg) })
 	jobs := offsite.NewRunner(offsite.Options{
 		Catalog: s.cat, Media: s.volumes, Control: s.control.Backend, Session: s.session, Leads: s.leads, Note: s.events.Note,
 		Stopping: s.stopping, Memory: s.memory.Share(budget.Remotes), Background: s.users, Log: s.log,

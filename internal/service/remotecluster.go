@@ -2,13 +2,12 @@ package service
 
 import (
 	"context"
-	"fmt"
 
-	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mirror"
 )
 
-// identifyCluster logs in to a remote that is a cluster, and returns its identity.
-func (b *Backend) identifyCluster(_ context.Context, r catalog.Remote) (string, error) {
-	return "", fmt.Errorf("remote %q: a cluster as a remote: %w", r.Name, atoll.ErrUnsupported)
+// identifyCluster logs in at a remote that is another cluster, and returns its ID.
+func (b *Backend) identifyCluster(ctx context.Context, r catalog.Remote) (string, error) {
+	return mirror.Identify(ctx, b.cat, r)
 }
