@@ -12,12 +12,12 @@ want=(iproute2 nftables nbdkit libnbd-bin python3-libnbd nbd-client fio qemu-uti
 # Copies are tested against a real S3 server. Garage starts in a second, but Debian does not have
 # it; without micromamba, Ceph's gateway takes its place.
 garage=${XDG_CACHE_HOME:-$HOME/.cache}/atoll/tools/garage
-if ! command -v garage >/dev/null && [ ! -x "$garage/bin/garage" ]; then
+if [ $# -eq 0 ] && ! command -v garage >/dev/null && [ ! -x "$garage/bin/garage" ]; then
   command -v micromamba >/dev/null &&
     timeout 300 micromamba create -q -y -p "$garage" --override-channels -c conda-forge 'garage=2' >/dev/null ||
     want+=(radosgw)
-[ $# -eq 0 ] || want=("$@")
 fi
+[ $# -eq 0 ] || want=("$@")
 
 # missing lists the packages that are not there, whole.
 missing() {

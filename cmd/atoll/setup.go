@@ -265,7 +265,7 @@ func (s service) start(ctx context.Context) error {
 		}
 	}
 	return api.WithHint(errors.Join(fmt.Errorf("the server did not start: %w", err), stopErr),
-		`fix the cause and run this command again; "journalctl -u atoll" has the server's log`)
+		"fix the cause and run this command again, or change "+s.configPath+` if the server has joined already; "journalctl -u atoll" has the server's log`)
 }
 
 func runSystemdTool(ctx context.Context, program string, args ...string) (string, error) {

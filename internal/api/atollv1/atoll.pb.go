@@ -625,10 +625,11 @@ type GetStatusResponse struct {
 	DefaultReplicas   int32 `protobuf:"varint,26,opt,name=default_replicas,json=defaultReplicas,proto3" json:"default_replicas,omitempty"`         // that usable space is computed with
 	MediaBelowDefault int32 `protobuf:"varint,27,opt,name=media_below_default,json=mediaBelowDefault,proto3" json:"media_below_default,omitempty"` // replicated media with fewer replicas than that
 	// Of raw_total_bytes; what is left of it is free.
-	RawUsedBytes        int64       `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
-	RawReservedBytes    int64       `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
-	RawReclaimableBytes int64       `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
-	Encryption          *Encryption `protobuf:"bytes,160,opt,name=encryption,proto3" json:"encryption,omitempty"`
+	RawUsedBytes        int64            `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
+	RawReservedBytes    int64            `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
+	RawReclaimableBytes int64            `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
+	Encryption          *Encryption      `protobuf:"bytes,160,opt,name=encryption,proto3" json:"encryption,omitempty"`
+	Remotes             []*RemoteSummary `protobuf:"bytes,120,rep,name=remotes,proto3" json:"remotes,omitempty"` // for administrators
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -876,6 +877,13 @@ func (x *GetStatusResponse) GetRawReclaimableBytes() int64 {
 func (x *GetStatusResponse) GetEncryption() *Encryption {
 	if x != nil {
 		return x.Encryption
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetRemotes() []*RemoteSummary {
+	if x != nil {
+		return x.Remotes
 	}
 	return nil
 }
@@ -4442,6 +4450,10 @@ type Volume struct {
 	Server           string                 `protobuf:"bytes,34,opt,name=server,proto3" json:"server,omitempty"`                                  // its primary: the host, or the API address if that host has several servers
 	Attachments      []*Attachment          `protobuf:"bytes,35,rep,name=attachments,proto3" json:"attachments,omitempty"`                        // its writable block devices
 	Encryption       string                 `protobuf:"bytes,160,opt,name=encryption,proto3" json:"encryption,omitempty"`                         // off, on, or partial while it may hold plaintext from before it was encrypted
+	RemoteCopies     []*CopyState           `protobuf:"bytes,120,rep,name=remote_copies,json=remoteCopies,proto3" json:"remote_copies,omitempty"`
+	Incomplete       bool                   `protobuf:"varint,121,opt,name=incomplete,proto3" json:"incomplete,omitempty"`                            // a restore from a remote has not finished; clients are refused
+	Mirror           string                 `protobuf:"bytes,140,opt,name=mirror,proto3" json:"mirror,omitempty"`                                     // the mirror that keeps it read-only; empty if it is writable
+	MirrorVersion    uint64                 `protobuf:"varint,141,opt,name=mirror_version,json=mirrorVersion,proto3" json:"mirror_version,omitempty"` // number of the hidden version that its readers get then; 0 before the first
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -4726,6 +4738,34 @@ func (x *Volume) GetEncryption() string {
 		return x.Encryption
 	}
 	return ""
+}
+
+func (x *Volume) GetRemoteCopies() []*CopyState {
+	if x != nil {
+		return x.RemoteCopies
+	}
+	return nil
+}
+
+func (x *Volume) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
+func (x *Volume) GetMirror() string {
+	if x != nil {
+		return x.Mirror
+	}
+	return ""
+}
+
+func (x *Volume) GetMirrorVersion() uint64 {
+	if x != nil {
+		return x.MirrorVersion
+	}
+	return 0
 }
 
 type Attachment struct {
@@ -5028,6 +5068,302 @@ func (x *FenceVolumeResponse) GetFenced() []*Attachment {
 	return nil
 }
 
+type FreezeVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FreezeVolumeRequest) Reset() {
+	*x = FreezeVolumeRequest{}
+	mi := &file_atoll_proto_msgTypes[74]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FreezeVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FreezeVolumeRequest) ProtoMessage() {}
+
+func (x *FreezeVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[74]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FreezeVolumeRequest.ProtoReflect.Descriptor instead.
+func (*FreezeVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{74}
+}
+
+func (x *FreezeVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *FreezeVolumeRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type FreezeVolumeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hosts         []string               `protobuf:"bytes,1,rep,name=hosts,proto3" json:"hosts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FreezeVolumeResponse) Reset() {
+	*x = FreezeVolumeResponse{}
+	mi := &file_atoll_proto_msgTypes[75]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FreezeVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FreezeVolumeResponse) ProtoMessage() {}
+
+func (x *FreezeVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[75]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FreezeVolumeResponse.ProtoReflect.Descriptor instead.
+func (*FreezeVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{75}
+}
+
+func (x *FreezeVolumeResponse) GetHosts() []string {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
+type ThawVolumeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ThawVolumeRequest) Reset() {
+	*x = ThawVolumeRequest{}
+	mi := &file_atoll_proto_msgTypes[76]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ThawVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ThawVolumeRequest) ProtoMessage() {}
+
+func (x *ThawVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[76]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ThawVolumeRequest.ProtoReflect.Descriptor instead.
+func (*ThawVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{76}
+}
+
+func (x *ThawVolumeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ThawVolumeRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type ThawVolumeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ThawVolumeResponse) Reset() {
+	*x = ThawVolumeResponse{}
+	mi := &file_atoll_proto_msgTypes[77]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ThawVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ThawVolumeResponse) ProtoMessage() {}
+
+func (x *ThawVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[77]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ThawVolumeResponse.ProtoReflect.Descriptor instead.
+func (*ThawVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{77}
+}
+
+type WatchFreezeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Host          string                 `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`   // as in the caller's attachment
+	Id            string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`       // of the freeze that the caller has carried out; empty for none
+	Error         string                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"` // why that freeze failed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchFreezeRequest) Reset() {
+	*x = WatchFreezeRequest{}
+	mi := &file_atoll_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchFreezeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchFreezeRequest) ProtoMessage() {}
+
+func (x *WatchFreezeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchFreezeRequest.ProtoReflect.Descriptor instead.
+func (*WatchFreezeRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{78}
+}
+
+func (x *WatchFreezeRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *WatchFreezeRequest) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *WatchFreezeRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *WatchFreezeRequest) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+type WatchFreezeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WatchFreezeResponse) Reset() {
+	*x = WatchFreezeResponse{}
+	mi := &file_atoll_proto_msgTypes[79]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WatchFreezeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WatchFreezeResponse) ProtoMessage() {}
+
+func (x *WatchFreezeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[79]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WatchFreezeResponse.ProtoReflect.Descriptor instead.
+func (*WatchFreezeResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{79}
+}
+
+func (x *WatchFreezeResponse) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 type CreateVolumeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -5047,7 +5383,7 @@ type CreateVolumeRequest struct {
 
 func (x *CreateVolumeRequest) Reset() {
 	*x = CreateVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5059,7 +5395,7 @@ func (x *CreateVolumeRequest) String() string {
 func (*CreateVolumeRequest) ProtoMessage() {}
 
 func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[74]
+	mi := &file_atoll_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5072,7 +5408,7 @@ func (x *CreateVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CreateVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{74}
+	return file_atoll_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *CreateVolumeRequest) GetName() string {
@@ -5162,7 +5498,7 @@ type SetRedundancyRequest struct {
 
 func (x *SetRedundancyRequest) Reset() {
 	*x = SetRedundancyRequest{}
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5174,7 +5510,7 @@ func (x *SetRedundancyRequest) String() string {
 func (*SetRedundancyRequest) ProtoMessage() {}
 
 func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[75]
+	mi := &file_atoll_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5187,7 +5523,7 @@ func (x *SetRedundancyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRedundancyRequest.ProtoReflect.Descriptor instead.
 func (*SetRedundancyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{75}
+	return file_atoll_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SetRedundancyRequest) GetName() string {
@@ -5213,7 +5549,7 @@ type RecoverVolumeRequest struct {
 
 func (x *RecoverVolumeRequest) Reset() {
 	*x = RecoverVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5225,7 +5561,7 @@ func (x *RecoverVolumeRequest) String() string {
 func (*RecoverVolumeRequest) ProtoMessage() {}
 
 func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[76]
+	mi := &file_atoll_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5238,7 +5574,7 @@ func (x *RecoverVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RecoverVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{76}
+	return file_atoll_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *RecoverVolumeRequest) GetName() string {
@@ -5259,7 +5595,7 @@ type MoveVolumeRequest struct {
 
 func (x *MoveVolumeRequest) Reset() {
 	*x = MoveVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5271,7 +5607,7 @@ func (x *MoveVolumeRequest) String() string {
 func (*MoveVolumeRequest) ProtoMessage() {}
 
 func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[77]
+	mi := &file_atoll_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5284,7 +5620,7 @@ func (x *MoveVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveVolumeRequest.ProtoReflect.Descriptor instead.
 func (*MoveVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{77}
+	return file_atoll_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *MoveVolumeRequest) GetName() string {
@@ -5319,7 +5655,7 @@ type ListVolumesRequest struct {
 
 func (x *ListVolumesRequest) Reset() {
 	*x = ListVolumesRequest{}
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5331,7 +5667,7 @@ func (x *ListVolumesRequest) String() string {
 func (*ListVolumesRequest) ProtoMessage() {}
 
 func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[78]
+	mi := &file_atoll_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5344,7 +5680,7 @@ func (x *ListVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{78}
+	return file_atoll_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListVolumesRequest) GetAfter() string {
@@ -5377,7 +5713,7 @@ type CountMediaRequest struct {
 
 func (x *CountMediaRequest) Reset() {
 	*x = CountMediaRequest{}
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5389,7 +5725,7 @@ func (x *CountMediaRequest) String() string {
 func (*CountMediaRequest) ProtoMessage() {}
 
 func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[79]
+	mi := &file_atoll_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5402,7 +5738,7 @@ func (x *CountMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaRequest.ProtoReflect.Descriptor instead.
 func (*CountMediaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{79}
+	return file_atoll_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *CountMediaRequest) GetNames() []string {
@@ -5421,7 +5757,7 @@ type CountMediaResponse struct {
 
 func (x *CountMediaResponse) Reset() {
 	*x = CountMediaResponse{}
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5433,7 +5769,7 @@ func (x *CountMediaResponse) String() string {
 func (*CountMediaResponse) ProtoMessage() {}
 
 func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[80]
+	mi := &file_atoll_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5446,7 +5782,7 @@ func (x *CountMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountMediaResponse.ProtoReflect.Descriptor instead.
 func (*CountMediaResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{80}
+	return file_atoll_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CountMediaResponse) GetVolumes() []*Volume {
@@ -5466,7 +5802,7 @@ type ListVolumesResponse struct {
 
 func (x *ListVolumesResponse) Reset() {
 	*x = ListVolumesResponse{}
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5478,7 +5814,7 @@ func (x *ListVolumesResponse) String() string {
 func (*ListVolumesResponse) ProtoMessage() {}
 
 func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[81]
+	mi := &file_atoll_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5491,7 +5827,7 @@ func (x *ListVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{81}
+	return file_atoll_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ListVolumesResponse) GetVolumes() []*Volume {
@@ -5518,7 +5854,7 @@ type GetVolumeRequest struct {
 
 func (x *GetVolumeRequest) Reset() {
 	*x = GetVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5530,7 +5866,7 @@ func (x *GetVolumeRequest) String() string {
 func (*GetVolumeRequest) ProtoMessage() {}
 
 func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[82]
+	mi := &file_atoll_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5543,7 +5879,7 @@ func (x *GetVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVolumeRequest.ProtoReflect.Descriptor instead.
 func (*GetVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{82}
+	return file_atoll_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GetVolumeRequest) GetName() string {
@@ -5571,7 +5907,7 @@ type ResizeVolumeRequest struct {
 
 func (x *ResizeVolumeRequest) Reset() {
 	*x = ResizeVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5583,7 +5919,7 @@ func (x *ResizeVolumeRequest) String() string {
 func (*ResizeVolumeRequest) ProtoMessage() {}
 
 func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[83]
+	mi := &file_atoll_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5596,7 +5932,7 @@ func (x *ResizeVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ResizeVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{83}
+	return file_atoll_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ResizeVolumeRequest) GetName() string {
@@ -5631,7 +5967,7 @@ type DeleteVolumeRequest struct {
 
 func (x *DeleteVolumeRequest) Reset() {
 	*x = DeleteVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5643,7 +5979,7 @@ func (x *DeleteVolumeRequest) String() string {
 func (*DeleteVolumeRequest) ProtoMessage() {}
 
 func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[84]
+	mi := &file_atoll_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5656,7 +5992,7 @@ func (x *DeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{84}
+	return file_atoll_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *DeleteVolumeRequest) GetName() string {
@@ -5691,7 +6027,7 @@ type DeleteVolumeResponse struct {
 
 func (x *DeleteVolumeResponse) Reset() {
 	*x = DeleteVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5703,7 +6039,7 @@ func (x *DeleteVolumeResponse) String() string {
 func (*DeleteVolumeResponse) ProtoMessage() {}
 
 func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[85]
+	mi := &file_atoll_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5716,7 +6052,7 @@ func (x *DeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{85}
+	return file_atoll_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *DeleteVolumeResponse) GetBytes() int64 {
@@ -5751,7 +6087,7 @@ type CheckVolumeRequest struct {
 
 func (x *CheckVolumeRequest) Reset() {
 	*x = CheckVolumeRequest{}
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5763,7 +6099,7 @@ func (x *CheckVolumeRequest) String() string {
 func (*CheckVolumeRequest) ProtoMessage() {}
 
 func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[86]
+	mi := &file_atoll_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5776,7 +6112,7 @@ func (x *CheckVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeRequest.ProtoReflect.Descriptor instead.
 func (*CheckVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{86}
+	return file_atoll_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *CheckVolumeRequest) GetName() string {
@@ -5815,7 +6151,7 @@ type CheckVolumeResponse struct {
 
 func (x *CheckVolumeResponse) Reset() {
 	*x = CheckVolumeResponse{}
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5827,7 +6163,7 @@ func (x *CheckVolumeResponse) String() string {
 func (*CheckVolumeResponse) ProtoMessage() {}
 
 func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[87]
+	mi := &file_atoll_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5840,7 +6176,7 @@ func (x *CheckVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckVolumeResponse.ProtoReflect.Descriptor instead.
 func (*CheckVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{87}
+	return file_atoll_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *CheckVolumeResponse) GetBlocks() int64 {
@@ -5918,7 +6254,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5930,7 +6266,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[88]
+	mi := &file_atoll_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5943,7 +6279,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{88}
+	return file_atoll_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Version) GetNumber() uint64 {
@@ -6085,7 +6421,7 @@ type CreateVersionRequest struct {
 
 func (x *CreateVersionRequest) Reset() {
 	*x = CreateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6097,7 +6433,7 @@ func (x *CreateVersionRequest) String() string {
 func (*CreateVersionRequest) ProtoMessage() {}
 
 func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[89]
+	mi := &file_atoll_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6110,7 +6446,7 @@ func (x *CreateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionRequest.ProtoReflect.Descriptor instead.
 func (*CreateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{89}
+	return file_atoll_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *CreateVersionRequest) GetMedia() []string {
@@ -6157,7 +6493,7 @@ type CreateVersionResponse struct {
 
 func (x *CreateVersionResponse) Reset() {
 	*x = CreateVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6169,7 +6505,7 @@ func (x *CreateVersionResponse) String() string {
 func (*CreateVersionResponse) ProtoMessage() {}
 
 func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[90]
+	mi := &file_atoll_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6182,7 +6518,7 @@ func (x *CreateVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateVersionResponse.ProtoReflect.Descriptor instead.
 func (*CreateVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{90}
+	return file_atoll_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *CreateVersionResponse) GetVersions() []*Version {
@@ -6202,7 +6538,7 @@ type HoldGroupRequest struct {
 
 func (x *HoldGroupRequest) Reset() {
 	*x = HoldGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6214,7 +6550,7 @@ func (x *HoldGroupRequest) String() string {
 func (*HoldGroupRequest) ProtoMessage() {}
 
 func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[91]
+	mi := &file_atoll_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6227,7 +6563,7 @@ func (x *HoldGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupRequest.ProtoReflect.Descriptor instead.
 func (*HoldGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{91}
+	return file_atoll_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *HoldGroupRequest) GetId() string {
@@ -6252,7 +6588,7 @@ type HoldGroupResponse struct {
 
 func (x *HoldGroupResponse) Reset() {
 	*x = HoldGroupResponse{}
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6264,7 +6600,7 @@ func (x *HoldGroupResponse) String() string {
 func (*HoldGroupResponse) ProtoMessage() {}
 
 func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[92]
+	mi := &file_atoll_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6277,7 +6613,7 @@ func (x *HoldGroupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldGroupResponse.ProtoReflect.Descriptor instead.
 func (*HoldGroupResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{92}
+	return file_atoll_proto_rawDescGZIP(), []int{98}
 }
 
 type SettleGroupRequest struct {
@@ -6290,7 +6626,7 @@ type SettleGroupRequest struct {
 
 func (x *SettleGroupRequest) Reset() {
 	*x = SettleGroupRequest{}
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6302,7 +6638,7 @@ func (x *SettleGroupRequest) String() string {
 func (*SettleGroupRequest) ProtoMessage() {}
 
 func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[93]
+	mi := &file_atoll_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6315,7 +6651,7 @@ func (x *SettleGroupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleGroupRequest.ProtoReflect.Descriptor instead.
 func (*SettleGroupRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{93}
+	return file_atoll_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *SettleGroupRequest) GetId() string {
@@ -6343,7 +6679,7 @@ type ListVersionsRequest struct {
 
 func (x *ListVersionsRequest) Reset() {
 	*x = ListVersionsRequest{}
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6355,7 +6691,7 @@ func (x *ListVersionsRequest) String() string {
 func (*ListVersionsRequest) ProtoMessage() {}
 
 func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[94]
+	mi := &file_atoll_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6368,7 +6704,7 @@ func (x *ListVersionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsRequest.ProtoReflect.Descriptor instead.
 func (*ListVersionsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{94}
+	return file_atoll_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ListVersionsRequest) GetName() string {
@@ -6404,7 +6740,7 @@ type ListVersionsResponse struct {
 
 func (x *ListVersionsResponse) Reset() {
 	*x = ListVersionsResponse{}
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6416,7 +6752,7 @@ func (x *ListVersionsResponse) String() string {
 func (*ListVersionsResponse) ProtoMessage() {}
 
 func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[95]
+	mi := &file_atoll_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6429,7 +6765,7 @@ func (x *ListVersionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListVersionsResponse.ProtoReflect.Descriptor instead.
 func (*ListVersionsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{95}
+	return file_atoll_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ListVersionsResponse) GetVersions() []*Version {
@@ -6472,7 +6808,7 @@ type UpdateVersionRequest struct {
 
 func (x *UpdateVersionRequest) Reset() {
 	*x = UpdateVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6484,7 +6820,7 @@ func (x *UpdateVersionRequest) String() string {
 func (*UpdateVersionRequest) ProtoMessage() {}
 
 func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[96]
+	mi := &file_atoll_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6497,7 +6833,7 @@ func (x *UpdateVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateVersionRequest.ProtoReflect.Descriptor instead.
 func (*UpdateVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{96}
+	return file_atoll_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *UpdateVersionRequest) GetName() string {
@@ -6539,7 +6875,7 @@ type DeleteVersionRequest struct {
 
 func (x *DeleteVersionRequest) Reset() {
 	*x = DeleteVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6551,7 +6887,7 @@ func (x *DeleteVersionRequest) String() string {
 func (*DeleteVersionRequest) ProtoMessage() {}
 
 func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[97]
+	mi := &file_atoll_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6564,7 +6900,7 @@ func (x *DeleteVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{97}
+	return file_atoll_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *DeleteVersionRequest) GetName() string {
@@ -6599,7 +6935,7 @@ type DeleteVersionResponse struct {
 
 func (x *DeleteVersionResponse) Reset() {
 	*x = DeleteVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6611,7 +6947,7 @@ func (x *DeleteVersionResponse) String() string {
 func (*DeleteVersionResponse) ProtoMessage() {}
 
 func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[98]
+	mi := &file_atoll_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6624,7 +6960,7 @@ func (x *DeleteVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVersionResponse.ProtoReflect.Descriptor instead.
 func (*DeleteVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{98}
+	return file_atoll_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *DeleteVersionResponse) GetBytes() int64 {
@@ -6657,7 +6993,7 @@ type ReleaseVersionRequest struct {
 
 func (x *ReleaseVersionRequest) Reset() {
 	*x = ReleaseVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6669,7 +7005,7 @@ func (x *ReleaseVersionRequest) String() string {
 func (*ReleaseVersionRequest) ProtoMessage() {}
 
 func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[99]
+	mi := &file_atoll_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6682,7 +7018,7 @@ func (x *ReleaseVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseVersionRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{99}
+	return file_atoll_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ReleaseVersionRequest) GetName() string {
@@ -6702,7 +7038,7 @@ type RestoreVersionRequest struct {
 
 func (x *RestoreVersionRequest) Reset() {
 	*x = RestoreVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6714,7 +7050,7 @@ func (x *RestoreVersionRequest) String() string {
 func (*RestoreVersionRequest) ProtoMessage() {}
 
 func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[100]
+	mi := &file_atoll_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6727,7 +7063,7 @@ func (x *RestoreVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionRequest.ProtoReflect.Descriptor instead.
 func (*RestoreVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{100}
+	return file_atoll_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *RestoreVersionRequest) GetName() string {
@@ -6754,7 +7090,7 @@ type RestoreVersionResponse struct {
 
 func (x *RestoreVersionResponse) Reset() {
 	*x = RestoreVersionResponse{}
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6766,7 +7102,7 @@ func (x *RestoreVersionResponse) String() string {
 func (*RestoreVersionResponse) ProtoMessage() {}
 
 func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[101]
+	mi := &file_atoll_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6779,7 +7115,7 @@ func (x *RestoreVersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreVersionResponse.ProtoReflect.Descriptor instead.
 func (*RestoreVersionResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{101}
+	return file_atoll_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *RestoreVersionResponse) GetVersion() *Version {
@@ -6810,7 +7146,7 @@ type CloneVersionRequest struct {
 
 func (x *CloneVersionRequest) Reset() {
 	*x = CloneVersionRequest{}
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6822,7 +7158,7 @@ func (x *CloneVersionRequest) String() string {
 func (*CloneVersionRequest) ProtoMessage() {}
 
 func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[102]
+	mi := &file_atoll_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6835,7 +7171,7 @@ func (x *CloneVersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloneVersionRequest.ProtoReflect.Descriptor instead.
 func (*CloneVersionRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{102}
+	return file_atoll_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *CloneVersionRequest) GetSource() string {
@@ -6889,7 +7225,7 @@ type FlattenRequest struct {
 
 func (x *FlattenRequest) Reset() {
 	*x = FlattenRequest{}
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6901,7 +7237,7 @@ func (x *FlattenRequest) String() string {
 func (*FlattenRequest) ProtoMessage() {}
 
 func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[103]
+	mi := &file_atoll_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6914,7 +7250,7 @@ func (x *FlattenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlattenRequest.ProtoReflect.Descriptor instead.
 func (*FlattenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{103}
+	return file_atoll_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *FlattenRequest) GetName() string {
@@ -6934,7 +7270,7 @@ type ListChildrenRequest struct {
 
 func (x *ListChildrenRequest) Reset() {
 	*x = ListChildrenRequest{}
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6946,7 +7282,7 @@ func (x *ListChildrenRequest) String() string {
 func (*ListChildrenRequest) ProtoMessage() {}
 
 func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[104]
+	mi := &file_atoll_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6959,7 +7295,7 @@ func (x *ListChildrenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenRequest.ProtoReflect.Descriptor instead.
 func (*ListChildrenRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{104}
+	return file_atoll_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ListChildrenRequest) GetName() string {
@@ -6985,7 +7321,7 @@ type ListChildrenResponse struct {
 
 func (x *ListChildrenResponse) Reset() {
 	*x = ListChildrenResponse{}
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6997,7 +7333,7 @@ func (x *ListChildrenResponse) String() string {
 func (*ListChildrenResponse) ProtoMessage() {}
 
 func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[105]
+	mi := &file_atoll_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7010,7 +7346,7 @@ func (x *ListChildrenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListChildrenResponse.ProtoReflect.Descriptor instead.
 func (*ListChildrenResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{105}
+	return file_atoll_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ListChildrenResponse) GetChildren() []*Child {
@@ -7033,7 +7369,7 @@ type Child struct {
 
 func (x *Child) Reset() {
 	*x = Child{}
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7045,7 +7381,7 @@ func (x *Child) String() string {
 func (*Child) ProtoMessage() {}
 
 func (x *Child) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[106]
+	mi := &file_atoll_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7058,7 +7394,7 @@ func (x *Child) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Child.ProtoReflect.Descriptor instead.
 func (*Child) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{106}
+	return file_atoll_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Child) GetName() string {
@@ -7110,7 +7446,7 @@ type DiffRequest struct {
 
 func (x *DiffRequest) Reset() {
 	*x = DiffRequest{}
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7122,7 +7458,7 @@ func (x *DiffRequest) String() string {
 func (*DiffRequest) ProtoMessage() {}
 
 func (x *DiffRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[107]
+	mi := &file_atoll_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7135,7 +7471,7 @@ func (x *DiffRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffRequest.ProtoReflect.Descriptor instead.
 func (*DiffRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{107}
+	return file_atoll_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *DiffRequest) GetName() string {
@@ -7191,7 +7527,7 @@ type DiffResponse struct {
 
 func (x *DiffResponse) Reset() {
 	*x = DiffResponse{}
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7203,7 +7539,7 @@ func (x *DiffResponse) String() string {
 func (*DiffResponse) ProtoMessage() {}
 
 func (x *DiffResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[108]
+	mi := &file_atoll_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7216,7 +7552,7 @@ func (x *DiffResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiffResponse.ProtoReflect.Descriptor instead.
 func (*DiffResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{108}
+	return file_atoll_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *DiffResponse) GetExtents() []*Extent {
@@ -7251,7 +7587,7 @@ type KeyChange struct {
 
 func (x *KeyChange) Reset() {
 	*x = KeyChange{}
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7263,7 +7599,7 @@ func (x *KeyChange) String() string {
 func (*KeyChange) ProtoMessage() {}
 
 func (x *KeyChange) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[109]
+	mi := &file_atoll_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7276,7 +7612,7 @@ func (x *KeyChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyChange.ProtoReflect.Descriptor instead.
 func (*KeyChange) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{109}
+	return file_atoll_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *KeyChange) GetKey() []byte {
@@ -7311,7 +7647,7 @@ type Extent struct {
 
 func (x *Extent) Reset() {
 	*x = Extent{}
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7323,7 +7659,7 @@ func (x *Extent) String() string {
 func (*Extent) ProtoMessage() {}
 
 func (x *Extent) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[110]
+	mi := &file_atoll_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7336,7 +7672,7 @@ func (x *Extent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extent.ProtoReflect.Descriptor instead.
 func (*Extent) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{110}
+	return file_atoll_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *Extent) GetOffset() int64 {
@@ -7370,7 +7706,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7382,7 +7718,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[111]
+	mi := &file_atoll_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7395,7 +7731,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{111}
+	return file_atoll_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SetScheduleRequest) GetName() string {
@@ -7421,7 +7757,7 @@ type SetScheduleResponse struct {
 
 func (x *SetScheduleResponse) Reset() {
 	*x = SetScheduleResponse{}
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7433,7 +7769,7 @@ func (x *SetScheduleResponse) String() string {
 func (*SetScheduleResponse) ProtoMessage() {}
 
 func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[112]
+	mi := &file_atoll_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7446,7 +7782,7 @@ func (x *SetScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{112}
+	return file_atoll_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SetScheduleResponse) GetSchedule() string {
@@ -7469,7 +7805,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7481,7 +7817,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[113]
+	mi := &file_atoll_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7494,7 +7830,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{113}
+	return file_atoll_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *BeginImportRequest) GetName() string {
@@ -7543,7 +7879,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7555,7 +7891,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[114]
+	mi := &file_atoll_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7568,7 +7904,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{114}
+	return file_atoll_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *BeginImportResponse) GetImportId() string {
@@ -7606,7 +7942,7 @@ type CommitImportRequest struct {
 
 func (x *CommitImportRequest) Reset() {
 	*x = CommitImportRequest{}
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7618,7 +7954,7 @@ func (x *CommitImportRequest) String() string {
 func (*CommitImportRequest) ProtoMessage() {}
 
 func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[115]
+	mi := &file_atoll_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7631,7 +7967,7 @@ func (x *CommitImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitImportRequest.ProtoReflect.Descriptor instead.
 func (*CommitImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{115}
+	return file_atoll_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *CommitImportRequest) GetImportId() string {
@@ -7686,7 +8022,7 @@ type AbortImportRequest struct {
 
 func (x *AbortImportRequest) Reset() {
 	*x = AbortImportRequest{}
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7698,7 +8034,7 @@ func (x *AbortImportRequest) String() string {
 func (*AbortImportRequest) ProtoMessage() {}
 
 func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[116]
+	mi := &file_atoll_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7711,7 +8047,7 @@ func (x *AbortImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportRequest.ProtoReflect.Descriptor instead.
 func (*AbortImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{116}
+	return file_atoll_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *AbortImportRequest) GetImportId() string {
@@ -7736,7 +8072,7 @@ type AbortImportResponse struct {
 
 func (x *AbortImportResponse) Reset() {
 	*x = AbortImportResponse{}
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7748,7 +8084,7 @@ func (x *AbortImportResponse) String() string {
 func (*AbortImportResponse) ProtoMessage() {}
 
 func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[117]
+	mi := &file_atoll_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7761,7 +8097,7 @@ func (x *AbortImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbortImportResponse.ProtoReflect.Descriptor instead.
 func (*AbortImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{117}
+	return file_atoll_proto_rawDescGZIP(), []int{123}
 }
 
 type KeepImportRequest struct {
@@ -7774,7 +8110,7 @@ type KeepImportRequest struct {
 
 func (x *KeepImportRequest) Reset() {
 	*x = KeepImportRequest{}
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7786,7 +8122,7 @@ func (x *KeepImportRequest) String() string {
 func (*KeepImportRequest) ProtoMessage() {}
 
 func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[118]
+	mi := &file_atoll_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7799,7 +8135,7 @@ func (x *KeepImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportRequest.ProtoReflect.Descriptor instead.
 func (*KeepImportRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{118}
+	return file_atoll_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *KeepImportRequest) GetImportId() string {
@@ -7824,7 +8160,7 @@ type KeepImportResponse struct {
 
 func (x *KeepImportResponse) Reset() {
 	*x = KeepImportResponse{}
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7836,7 +8172,7 @@ func (x *KeepImportResponse) String() string {
 func (*KeepImportResponse) ProtoMessage() {}
 
 func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[119]
+	mi := &file_atoll_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7849,7 +8185,7 @@ func (x *KeepImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepImportResponse.ProtoReflect.Descriptor instead.
 func (*KeepImportResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{119}
+	return file_atoll_proto_rawDescGZIP(), []int{125}
 }
 
 type Entry struct {
@@ -7874,7 +8210,7 @@ type Entry struct {
 
 func (x *Entry) Reset() {
 	*x = Entry{}
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7886,7 +8222,7 @@ func (x *Entry) String() string {
 func (*Entry) ProtoMessage() {}
 
 func (x *Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[120]
+	mi := &file_atoll_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7899,7 +8235,7 @@ func (x *Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entry.ProtoReflect.Descriptor instead.
 func (*Entry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{120}
+	return file_atoll_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Entry) GetPath() string {
@@ -8004,7 +8340,7 @@ type MakeDirectoryRequest struct {
 
 func (x *MakeDirectoryRequest) Reset() {
 	*x = MakeDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8016,7 +8352,7 @@ func (x *MakeDirectoryRequest) String() string {
 func (*MakeDirectoryRequest) ProtoMessage() {}
 
 func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[121]
+	mi := &file_atoll_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8029,7 +8365,7 @@ func (x *MakeDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*MakeDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{121}
+	return file_atoll_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *MakeDirectoryRequest) GetPath() string {
@@ -8062,7 +8398,7 @@ type RemoveDirectoryRequest struct {
 
 func (x *RemoveDirectoryRequest) Reset() {
 	*x = RemoveDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8074,7 +8410,7 @@ func (x *RemoveDirectoryRequest) String() string {
 func (*RemoveDirectoryRequest) ProtoMessage() {}
 
 func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[122]
+	mi := &file_atoll_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8087,7 +8423,7 @@ func (x *RemoveDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{122}
+	return file_atoll_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *RemoveDirectoryRequest) GetPath() string {
@@ -8105,7 +8441,7 @@ type RemoveDirectoryResponse struct {
 
 func (x *RemoveDirectoryResponse) Reset() {
 	*x = RemoveDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8117,7 +8453,7 @@ func (x *RemoveDirectoryResponse) String() string {
 func (*RemoveDirectoryResponse) ProtoMessage() {}
 
 func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[123]
+	mi := &file_atoll_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8130,7 +8466,7 @@ func (x *RemoveDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*RemoveDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{123}
+	return file_atoll_proto_rawDescGZIP(), []int{129}
 }
 
 type ListDirectoryRequest struct {
@@ -8145,7 +8481,7 @@ type ListDirectoryRequest struct {
 
 func (x *ListDirectoryRequest) Reset() {
 	*x = ListDirectoryRequest{}
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8157,7 +8493,7 @@ func (x *ListDirectoryRequest) String() string {
 func (*ListDirectoryRequest) ProtoMessage() {}
 
 func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[124]
+	mi := &file_atoll_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8170,7 +8506,7 @@ func (x *ListDirectoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryRequest.ProtoReflect.Descriptor instead.
 func (*ListDirectoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{124}
+	return file_atoll_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *ListDirectoryRequest) GetPath() string {
@@ -8211,7 +8547,7 @@ type ListDirectoryResponse struct {
 
 func (x *ListDirectoryResponse) Reset() {
 	*x = ListDirectoryResponse{}
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8223,7 +8559,7 @@ func (x *ListDirectoryResponse) String() string {
 func (*ListDirectoryResponse) ProtoMessage() {}
 
 func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[125]
+	mi := &file_atoll_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8236,7 +8572,7 @@ func (x *ListDirectoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDirectoryResponse.ProtoReflect.Descriptor instead.
 func (*ListDirectoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{125}
+	return file_atoll_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *ListDirectoryResponse) GetEntries() []*Entry {
@@ -8263,7 +8599,7 @@ type GetEntryRequest struct {
 
 func (x *GetEntryRequest) Reset() {
 	*x = GetEntryRequest{}
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8275,7 +8611,7 @@ func (x *GetEntryRequest) String() string {
 func (*GetEntryRequest) ProtoMessage() {}
 
 func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[126]
+	mi := &file_atoll_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8288,7 +8624,7 @@ func (x *GetEntryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetEntryRequest.ProtoReflect.Descriptor instead.
 func (*GetEntryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{126}
+	return file_atoll_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *GetEntryRequest) GetPath() string {
@@ -8317,7 +8653,7 @@ type RenameRequest struct {
 
 func (x *RenameRequest) Reset() {
 	*x = RenameRequest{}
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8329,7 +8665,7 @@ func (x *RenameRequest) String() string {
 func (*RenameRequest) ProtoMessage() {}
 
 func (x *RenameRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[127]
+	mi := &file_atoll_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8342,7 +8678,7 @@ func (x *RenameRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenameRequest.ProtoReflect.Descriptor instead.
 func (*RenameRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{127}
+	return file_atoll_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *RenameRequest) GetFrom() string {
@@ -8383,7 +8719,7 @@ type ChangeOwnerRequest struct {
 
 func (x *ChangeOwnerRequest) Reset() {
 	*x = ChangeOwnerRequest{}
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8395,7 +8731,7 @@ func (x *ChangeOwnerRequest) String() string {
 func (*ChangeOwnerRequest) ProtoMessage() {}
 
 func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[128]
+	mi := &file_atoll_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8408,7 +8744,7 @@ func (x *ChangeOwnerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeOwnerRequest.ProtoReflect.Descriptor instead.
 func (*ChangeOwnerRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{128}
+	return file_atoll_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ChangeOwnerRequest) GetPath() string {
@@ -8435,7 +8771,7 @@ type SetPropertiesRequest struct {
 
 func (x *SetPropertiesRequest) Reset() {
 	*x = SetPropertiesRequest{}
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8447,7 +8783,7 @@ func (x *SetPropertiesRequest) String() string {
 func (*SetPropertiesRequest) ProtoMessage() {}
 
 func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[129]
+	mi := &file_atoll_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8460,7 +8796,7 @@ func (x *SetPropertiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPropertiesRequest.ProtoReflect.Descriptor instead.
 func (*SetPropertiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{129}
+	return file_atoll_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *SetPropertiesRequest) GetPath() string {
@@ -8492,7 +8828,7 @@ type Limits struct {
 
 func (x *Limits) Reset() {
 	*x = Limits{}
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8504,7 +8840,7 @@ func (x *Limits) String() string {
 func (*Limits) ProtoMessage() {}
 
 func (x *Limits) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[130]
+	mi := &file_atoll_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8517,7 +8853,7 @@ func (x *Limits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limits.ProtoReflect.Descriptor instead.
 func (*Limits) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{130}
+	return file_atoll_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *Limits) GetIops() *Limit {
@@ -8573,7 +8909,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8585,7 +8921,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[131]
+	mi := &file_atoll_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8598,7 +8934,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{131}
+	return file_atoll_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *Limit) GetRate() int64 {
@@ -8633,7 +8969,7 @@ type SetQuotaRequest struct {
 
 func (x *SetQuotaRequest) Reset() {
 	*x = SetQuotaRequest{}
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8645,7 +8981,7 @@ func (x *SetQuotaRequest) String() string {
 func (*SetQuotaRequest) ProtoMessage() {}
 
 func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[132]
+	mi := &file_atoll_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8658,7 +8994,7 @@ func (x *SetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*SetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{132}
+	return file_atoll_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *SetQuotaRequest) GetName() string {
@@ -8692,7 +9028,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8704,7 +9040,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[133]
+	mi := &file_atoll_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8717,7 +9053,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{133}
+	return file_atoll_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *Quota) GetBytes() int64 {
@@ -8744,7 +9080,7 @@ type SetLimitsRequest struct {
 
 func (x *SetLimitsRequest) Reset() {
 	*x = SetLimitsRequest{}
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8756,7 +9092,7 @@ func (x *SetLimitsRequest) String() string {
 func (*SetLimitsRequest) ProtoMessage() {}
 
 func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[134]
+	mi := &file_atoll_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8769,7 +9105,7 @@ func (x *SetLimitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimitsRequest.ProtoReflect.Descriptor instead.
 func (*SetLimitsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{134}
+	return file_atoll_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *SetLimitsRequest) GetName() string {
@@ -8805,7 +9141,7 @@ type TrashEntry struct {
 
 func (x *TrashEntry) Reset() {
 	*x = TrashEntry{}
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8817,7 +9153,7 @@ func (x *TrashEntry) String() string {
 func (*TrashEntry) ProtoMessage() {}
 
 func (x *TrashEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[135]
+	mi := &file_atoll_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8830,7 +9166,7 @@ func (x *TrashEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrashEntry.ProtoReflect.Descriptor instead.
 func (*TrashEntry) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{135}
+	return file_atoll_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *TrashEntry) GetId() string {
@@ -8921,7 +9257,7 @@ type MoveToTrashRequest struct {
 
 func (x *MoveToTrashRequest) Reset() {
 	*x = MoveToTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8933,7 +9269,7 @@ func (x *MoveToTrashRequest) String() string {
 func (*MoveToTrashRequest) ProtoMessage() {}
 
 func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[136]
+	mi := &file_atoll_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8946,7 +9282,7 @@ func (x *MoveToTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveToTrashRequest.ProtoReflect.Descriptor instead.
 func (*MoveToTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{136}
+	return file_atoll_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *MoveToTrashRequest) GetName() string {
@@ -8980,7 +9316,7 @@ type ListTrashRequest struct {
 
 func (x *ListTrashRequest) Reset() {
 	*x = ListTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8992,7 +9328,7 @@ func (x *ListTrashRequest) String() string {
 func (*ListTrashRequest) ProtoMessage() {}
 
 func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[137]
+	mi := &file_atoll_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9005,7 +9341,7 @@ func (x *ListTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashRequest.ProtoReflect.Descriptor instead.
 func (*ListTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{137}
+	return file_atoll_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *ListTrashRequest) GetAfter() string {
@@ -9032,7 +9368,7 @@ type ListTrashResponse struct {
 
 func (x *ListTrashResponse) Reset() {
 	*x = ListTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9044,7 +9380,7 @@ func (x *ListTrashResponse) String() string {
 func (*ListTrashResponse) ProtoMessage() {}
 
 func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[138]
+	mi := &file_atoll_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9057,7 +9393,7 @@ func (x *ListTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrashResponse.ProtoReflect.Descriptor instead.
 func (*ListTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{138}
+	return file_atoll_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *ListTrashResponse) GetEntries() []*TrashEntry {
@@ -9086,7 +9422,7 @@ type RestoreTrashRequest struct {
 
 func (x *RestoreTrashRequest) Reset() {
 	*x = RestoreTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9098,7 +9434,7 @@ func (x *RestoreTrashRequest) String() string {
 func (*RestoreTrashRequest) ProtoMessage() {}
 
 func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[139]
+	mi := &file_atoll_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9111,7 +9447,7 @@ func (x *RestoreTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreTrashRequest.ProtoReflect.Descriptor instead.
 func (*RestoreTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{139}
+	return file_atoll_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *RestoreTrashRequest) GetId() string {
@@ -9153,7 +9489,7 @@ type PurgeTrashRequest struct {
 
 func (x *PurgeTrashRequest) Reset() {
 	*x = PurgeTrashRequest{}
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9165,7 +9501,7 @@ func (x *PurgeTrashRequest) String() string {
 func (*PurgeTrashRequest) ProtoMessage() {}
 
 func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[140]
+	mi := &file_atoll_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9178,7 +9514,7 @@ func (x *PurgeTrashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashRequest.ProtoReflect.Descriptor instead.
 func (*PurgeTrashRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{140}
+	return file_atoll_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *PurgeTrashRequest) GetId() string {
@@ -9212,7 +9548,7 @@ type PurgeTrashResponse struct {
 
 func (x *PurgeTrashResponse) Reset() {
 	*x = PurgeTrashResponse{}
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9224,7 +9560,7 @@ func (x *PurgeTrashResponse) String() string {
 func (*PurgeTrashResponse) ProtoMessage() {}
 
 func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[141]
+	mi := &file_atoll_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9237,7 +9573,7 @@ func (x *PurgeTrashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTrashResponse.ProtoReflect.Descriptor instead.
 func (*PurgeTrashResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{141}
+	return file_atoll_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *PurgeTrashResponse) GetRemoved() int32 {
@@ -9263,13 +9599,14 @@ type User struct {
 	Created       *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=created,proto3" json:"created,omitempty"`
 	QuotaBytes    int64                  `protobuf:"varint,6,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"` // for all that the user owns; 0: none
 	UsedBytes     int64                  `protobuf:"varint,7,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`    // by that, one replica; set in lists and where there is a quota
+	Directory     string                 `protobuf:"bytes,100,opt,name=directory,proto3" json:"directory,omitempty"`                    // if set, the user creates only in it, and sets rate limits there
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9281,7 +9618,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[142]
+	mi := &file_atoll_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9294,7 +9631,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{142}
+	return file_atoll_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *User) GetName() string {
@@ -9346,19 +9683,27 @@ func (x *User) GetUsedBytes() int64 {
 	return 0
 }
 
+func (x *User) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
 type CreateUserRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Password      string                 `protobuf:"bytes,2,opt,name=password,proto3" json:"password,omitempty"`
 	Strict        bool                   `protobuf:"varint,3,opt,name=strict,proto3" json:"strict,omitempty"`
 	Admin         bool                   `protobuf:"varint,4,opt,name=admin,proto3" json:"admin,omitempty"`
+	Directory     string                 `protobuf:"bytes,100,opt,name=directory,proto3" json:"directory,omitempty"` // as in User; it is created for the user
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9370,7 +9715,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[143]
+	mi := &file_atoll_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9383,7 +9728,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{143}
+	return file_atoll_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *CreateUserRequest) GetName() string {
@@ -9414,6 +9759,13 @@ func (x *CreateUserRequest) GetAdmin() bool {
 	return false
 }
 
+func (x *CreateUserRequest) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
 type ListUsersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -9422,7 +9774,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9434,7 +9786,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[144]
+	mi := &file_atoll_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9447,7 +9799,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{144}
+	return file_atoll_proto_rawDescGZIP(), []int{150}
 }
 
 type ListUsersResponse struct {
@@ -9459,7 +9811,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9471,7 +9823,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[145]
+	mi := &file_atoll_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9484,7 +9836,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{145}
+	return file_atoll_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -9506,7 +9858,7 @@ type UpdateUserRequest struct {
 
 func (x *UpdateUserRequest) Reset() {
 	*x = UpdateUserRequest{}
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9518,7 +9870,7 @@ func (x *UpdateUserRequest) String() string {
 func (*UpdateUserRequest) ProtoMessage() {}
 
 func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[146]
+	mi := &file_atoll_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9531,7 +9883,7 @@ func (x *UpdateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUserRequest.ProtoReflect.Descriptor instead.
 func (*UpdateUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{146}
+	return file_atoll_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *UpdateUserRequest) GetName() string {
@@ -9572,7 +9924,7 @@ type AuthenticateRequest struct {
 
 func (x *AuthenticateRequest) Reset() {
 	*x = AuthenticateRequest{}
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9584,7 +9936,7 @@ func (x *AuthenticateRequest) String() string {
 func (*AuthenticateRequest) ProtoMessage() {}
 
 func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[147]
+	mi := &file_atoll_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9597,7 +9949,7 @@ func (x *AuthenticateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthenticateRequest.ProtoReflect.Descriptor instead.
 func (*AuthenticateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{147}
+	return file_atoll_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *AuthenticateRequest) GetName() string {
@@ -9624,7 +9976,7 @@ type CertifyUserRequest struct {
 
 func (x *CertifyUserRequest) Reset() {
 	*x = CertifyUserRequest{}
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9636,7 +9988,7 @@ func (x *CertifyUserRequest) String() string {
 func (*CertifyUserRequest) ProtoMessage() {}
 
 func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[148]
+	mi := &file_atoll_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9649,7 +10001,7 @@ func (x *CertifyUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserRequest.ProtoReflect.Descriptor instead.
 func (*CertifyUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{148}
+	return file_atoll_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *CertifyUserRequest) GetName() string {
@@ -9678,7 +10030,7 @@ type CertifyUserResponse struct {
 
 func (x *CertifyUserResponse) Reset() {
 	*x = CertifyUserResponse{}
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9690,7 +10042,7 @@ func (x *CertifyUserResponse) String() string {
 func (*CertifyUserResponse) ProtoMessage() {}
 
 func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[149]
+	mi := &file_atoll_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9703,7 +10055,7 @@ func (x *CertifyUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertifyUserResponse.ProtoReflect.Descriptor instead.
 func (*CertifyUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{149}
+	return file_atoll_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *CertifyUserResponse) GetCertificate() string {
@@ -9743,7 +10095,7 @@ type DeleteUserRequest struct {
 
 func (x *DeleteUserRequest) Reset() {
 	*x = DeleteUserRequest{}
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9755,7 +10107,7 @@ func (x *DeleteUserRequest) String() string {
 func (*DeleteUserRequest) ProtoMessage() {}
 
 func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[150]
+	mi := &file_atoll_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9768,7 +10120,7 @@ func (x *DeleteUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserRequest.ProtoReflect.Descriptor instead.
 func (*DeleteUserRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{150}
+	return file_atoll_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *DeleteUserRequest) GetName() string {
@@ -9786,7 +10138,7 @@ type DeleteUserResponse struct {
 
 func (x *DeleteUserResponse) Reset() {
 	*x = DeleteUserResponse{}
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9798,7 +10150,7 @@ func (x *DeleteUserResponse) String() string {
 func (*DeleteUserResponse) ProtoMessage() {}
 
 func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[151]
+	mi := &file_atoll_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9811,7 +10163,7 @@ func (x *DeleteUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteUserResponse.ProtoReflect.Descriptor instead.
 func (*DeleteUserResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{151}
+	return file_atoll_proto_rawDescGZIP(), []int{157}
 }
 
 type Task struct {
@@ -9827,13 +10179,14 @@ type Task struct {
 	Error         string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
 	Started       *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=started,proto3" json:"started,omitempty"`
 	Ended         *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=ended,proto3" json:"ended,omitempty"`
+	Remote        *RemoteWork            `protobuf:"bytes,120,opt,name=remote,proto3" json:"remote,omitempty"` // of the kinds copy, restore, verify and prune
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Task) Reset() {
 	*x = Task{}
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9845,7 +10198,7 @@ func (x *Task) String() string {
 func (*Task) ProtoMessage() {}
 
 func (x *Task) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[152]
+	mi := &file_atoll_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9858,7 +10211,7 @@ func (x *Task) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Task.ProtoReflect.Descriptor instead.
 func (*Task) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{152}
+	return file_atoll_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *Task) GetId() string {
@@ -9938,6 +10291,13 @@ func (x *Task) GetEnded() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Task) GetRemote() *RemoteWork {
+	if x != nil {
+		return x.Remote
+	}
+	return nil
+}
+
 type ListTasksRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	All           bool                   `protobuf:"varint,1,opt,name=all,proto3" json:"all,omitempty"`
@@ -9947,7 +10307,7 @@ type ListTasksRequest struct {
 
 func (x *ListTasksRequest) Reset() {
 	*x = ListTasksRequest{}
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9959,7 +10319,7 @@ func (x *ListTasksRequest) String() string {
 func (*ListTasksRequest) ProtoMessage() {}
 
 func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[153]
+	mi := &file_atoll_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9972,7 +10332,7 @@ func (x *ListTasksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksRequest.ProtoReflect.Descriptor instead.
 func (*ListTasksRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{153}
+	return file_atoll_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *ListTasksRequest) GetAll() bool {
@@ -9991,7 +10351,7 @@ type ListTasksResponse struct {
 
 func (x *ListTasksResponse) Reset() {
 	*x = ListTasksResponse{}
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10003,7 +10363,7 @@ func (x *ListTasksResponse) String() string {
 func (*ListTasksResponse) ProtoMessage() {}
 
 func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[154]
+	mi := &file_atoll_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10016,7 +10376,7 @@ func (x *ListTasksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTasksResponse.ProtoReflect.Descriptor instead.
 func (*ListTasksResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{154}
+	return file_atoll_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *ListTasksResponse) GetTasks() []*Task {
@@ -10035,7 +10395,7 @@ type GetTaskRequest struct {
 
 func (x *GetTaskRequest) Reset() {
 	*x = GetTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10047,7 +10407,7 @@ func (x *GetTaskRequest) String() string {
 func (*GetTaskRequest) ProtoMessage() {}
 
 func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[155]
+	mi := &file_atoll_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10060,7 +10420,7 @@ func (x *GetTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTaskRequest.ProtoReflect.Descriptor instead.
 func (*GetTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{155}
+	return file_atoll_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *GetTaskRequest) GetId() string {
@@ -10079,7 +10439,7 @@ type CancelTaskRequest struct {
 
 func (x *CancelTaskRequest) Reset() {
 	*x = CancelTaskRequest{}
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10091,7 +10451,7 @@ func (x *CancelTaskRequest) String() string {
 func (*CancelTaskRequest) ProtoMessage() {}
 
 func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[156]
+	mi := &file_atoll_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10104,7 +10464,7 @@ func (x *CancelTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelTaskRequest.ProtoReflect.Descriptor instead.
 func (*CancelTaskRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{156}
+	return file_atoll_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *CancelTaskRequest) GetId() string {
@@ -10112,6 +10472,1470 @@ func (x *CancelTaskRequest) GetId() string {
 		return x.Id
 	}
 	return ""
+}
+
+type Remote struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Name            string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Kind            string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"` // s3, directory or atoll; follows from the address
+	Address         string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	Region          string                 `protobuf:"bytes,4,opt,name=region,proto3" json:"region,omitempty"`
+	CredentialsFile string                 `protobuf:"bytes,5,opt,name=credentials_file,json=credentialsFile,proto3" json:"credentials_file,omitempty"` // empty for S3: the servers' environment
+	KeyFile         string                 `protobuf:"bytes,6,opt,name=key_file,json=keyFile,proto3" json:"key_file,omitempty"`
+	CaFile          string                 `protobuf:"bytes,7,opt,name=ca_file,json=caFile,proto3" json:"ca_file,omitempty"`
+	Unencrypted     bool                   `protobuf:"varint,8,opt,name=unencrypted,proto3" json:"unencrypted,omitempty"`            // a store without a key
+	Rate            int64                  `protobuf:"varint,9,opt,name=rate,proto3" json:"rate,omitempty"`                          // bytes a second for each server; 0: no limit
+	ReadOnly        bool                   `protobuf:"varint,10,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"` // only list, verify and restore
+	Created         *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=created,proto3" json:"created,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *Remote) Reset() {
+	*x = Remote{}
+	mi := &file_atoll_proto_msgTypes[163]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Remote) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Remote) ProtoMessage() {}
+
+func (x *Remote) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[163]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Remote.ProtoReflect.Descriptor instead.
+func (*Remote) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{163}
+}
+
+func (x *Remote) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Remote) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Remote) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *Remote) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *Remote) GetCredentialsFile() string {
+	if x != nil {
+		return x.CredentialsFile
+	}
+	return ""
+}
+
+func (x *Remote) GetKeyFile() string {
+	if x != nil {
+		return x.KeyFile
+	}
+	return ""
+}
+
+func (x *Remote) GetCaFile() string {
+	if x != nil {
+		return x.CaFile
+	}
+	return ""
+}
+
+func (x *Remote) GetUnencrypted() bool {
+	if x != nil {
+		return x.Unencrypted
+	}
+	return false
+}
+
+func (x *Remote) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+func (x *Remote) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *Remote) GetCreated() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Created
+	}
+	return nil
+}
+
+// CopyState says how current a medium's copy at a remote is.
+type CopyState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Medium        string                 `protobuf:"bytes,1,opt,name=medium,proto3" json:"medium,omitempty"`
+	Kind          string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	Remote        string                 `protobuf:"bytes,3,opt,name=remote,proto3" json:"remote,omitempty"`
+	Version       uint64                 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`  // of the last good copy; 0: there is none
+	Time          *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=time,proto3" json:"time,omitempty"`         // when that version was made
+	Finished      *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=finished,proto3" json:"finished,omitempty"` // when it had arrived
+	Interval      *durationpb.Duration   `protobuf:"bytes,7,opt,name=interval,proto3" json:"interval,omitempty"` // how often a copy is expected; absent: by command only
+	Keep          string                 `protobuf:"bytes,8,opt,name=keep,proto3" json:"keep,omitempty"`         // the retention in a store, written as a schedule
+	Overdue       bool                   `protobuf:"varint,9,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	Failed        bool                   `protobuf:"varint,10,opt,name=failed,proto3" json:"failed,omitempty"`   // the last attempt did
+	Error         string                 `protobuf:"bytes,11,opt,name=error,proto3" json:"error,omitempty"`      // why; only in ListRemotes
+	Trashed       bool                   `protobuf:"varint,12,opt,name=trashed,proto3" json:"trashed,omitempty"` // the medium is in the trash
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyState) Reset() {
+	*x = CopyState{}
+	mi := &file_atoll_proto_msgTypes[164]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyState) ProtoMessage() {}
+
+func (x *CopyState) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[164]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyState.ProtoReflect.Descriptor instead.
+func (*CopyState) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{164}
+}
+
+func (x *CopyState) GetMedium() string {
+	if x != nil {
+		return x.Medium
+	}
+	return ""
+}
+
+func (x *CopyState) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *CopyState) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *CopyState) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *CopyState) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *CopyState) GetFinished() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Finished
+	}
+	return nil
+}
+
+func (x *CopyState) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *CopyState) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *CopyState) GetOverdue() bool {
+	if x != nil {
+		return x.Overdue
+	}
+	return false
+}
+
+func (x *CopyState) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
+}
+
+func (x *CopyState) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *CopyState) GetTrashed() bool {
+	if x != nil {
+		return x.Trashed
+	}
+	return false
+}
+
+// RemoteSummary sums up the copies at one remote.
+type RemoteSummary struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Media         int32                  `protobuf:"varint,2,opt,name=media,proto3" json:"media,omitempty"`
+	Overdue       int32                  `protobuf:"varint,3,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	Oldest        *CopyState             `protobuf:"bytes,4,opt,name=oldest,proto3" json:"oldest,omitempty"` // of those that are expected, if any are; one without a copy first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoteSummary) Reset() {
+	*x = RemoteSummary{}
+	mi := &file_atoll_proto_msgTypes[165]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoteSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoteSummary) ProtoMessage() {}
+
+func (x *RemoteSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[165]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoteSummary.ProtoReflect.Descriptor instead.
+func (*RemoteSummary) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{165}
+}
+
+func (x *RemoteSummary) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RemoteSummary) GetMedia() int32 {
+	if x != nil {
+		return x.Media
+	}
+	return 0
+}
+
+func (x *RemoteSummary) GetOverdue() int32 {
+	if x != nil {
+		return x.Overdue
+	}
+	return 0
+}
+
+func (x *RemoteSummary) GetOldest() *CopyState {
+	if x != nil {
+		return x.Oldest
+	}
+	return nil
+}
+
+// Copy is a version of a medium in a store.
+type Copy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // of the medium, when it was copied
+	Kind          string                 `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
+	Owner         string                 `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
+	Version       uint64                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
+	VersionName   string                 `protobuf:"bytes,6,opt,name=version_name,json=versionName,proto3" json:"version_name,omitempty"`
+	Memo          string                 `protobuf:"bytes,7,opt,name=memo,proto3" json:"memo,omitempty"`
+	Time          *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=time,proto3" json:"time,omitempty"` // when the version was made
+	Finished      *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=finished,proto3" json:"finished,omitempty"`
+	SizeBytes     int64                  `protobuf:"varint,10,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // of a volume
+	UsedBytes     int64                  `protobuf:"varint,11,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"` // that a restore writes
+	SentBytes     int64                  `protobuf:"varint,12,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"` // that it added to the store
+	Scheduled     bool                   `protobuf:"varint,13,opt,name=scheduled,proto3" json:"scheduled,omitempty"`                  // retention may delete it
+	Damaged       bool                   `protobuf:"varint,14,opt,name=damaged,proto3" json:"damaged,omitempty"`
+	Source        string                 `protobuf:"bytes,15,opt,name=source,proto3" json:"source,omitempty"` // CLUSTER/MEDIUM, by their ids
+	Group         string                 `protobuf:"bytes,16,opt,name=group,proto3" json:"group,omitempty"`   // common to versions that were made at one moment
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Copy) Reset() {
+	*x = Copy{}
+	mi := &file_atoll_proto_msgTypes[166]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Copy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Copy) ProtoMessage() {}
+
+func (x *Copy) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[166]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Copy.ProtoReflect.Descriptor instead.
+func (*Copy) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{166}
+}
+
+func (x *Copy) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Copy) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Copy) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Copy) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *Copy) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *Copy) GetVersionName() string {
+	if x != nil {
+		return x.VersionName
+	}
+	return ""
+}
+
+func (x *Copy) GetMemo() string {
+	if x != nil {
+		return x.Memo
+	}
+	return ""
+}
+
+func (x *Copy) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *Copy) GetFinished() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Finished
+	}
+	return nil
+}
+
+func (x *Copy) GetSizeBytes() int64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *Copy) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *Copy) GetSentBytes() int64 {
+	if x != nil {
+		return x.SentBytes
+	}
+	return 0
+}
+
+func (x *Copy) GetScheduled() bool {
+	if x != nil {
+		return x.Scheduled
+	}
+	return false
+}
+
+func (x *Copy) GetDamaged() bool {
+	if x != nil {
+		return x.Damaged
+	}
+	return false
+}
+
+func (x *Copy) GetSource() string {
+	if x != nil {
+		return x.Source
+	}
+	return ""
+}
+
+func (x *Copy) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+// RemoteWork is what a task of a remote reports beside its progress.
+type RemoteWork struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Medium        string                 `protobuf:"bytes,2,opt,name=medium,proto3" json:"medium,omitempty"` // that is copied or restored
+	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	CopyId        string                 `protobuf:"bytes,4,opt,name=copy_id,json=copyId,proto3" json:"copy_id,omitempty"`
+	Bytes         int64                  `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"` // sent, received or freed
+	Notes         []string               `protobuf:"bytes,6,rep,name=notes,proto3" json:"notes,omitempty"`
+	Failure       *ErrorDetail           `protobuf:"bytes,7,opt,name=failure,proto3" json:"failure,omitempty"` // the kind of Task.error. A running task with an error is retried.
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoteWork) Reset() {
+	*x = RemoteWork{}
+	mi := &file_atoll_proto_msgTypes[167]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoteWork) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoteWork) ProtoMessage() {}
+
+func (x *RemoteWork) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[167]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoteWork.ProtoReflect.Descriptor instead.
+func (*RemoteWork) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{167}
+}
+
+func (x *RemoteWork) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *RemoteWork) GetMedium() string {
+	if x != nil {
+		return x.Medium
+	}
+	return ""
+}
+
+func (x *RemoteWork) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *RemoteWork) GetCopyId() string {
+	if x != nil {
+		return x.CopyId
+	}
+	return ""
+}
+
+func (x *RemoteWork) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *RemoteWork) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+func (x *RemoteWork) GetFailure() *ErrorDetail {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
+type RemoteTasks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tasks         []*Task                `protobuf:"bytes,1,rep,name=tasks,proto3" json:"tasks,omitempty"`
+	Notes         []string               `protobuf:"bytes,2,rep,name=notes,proto3" json:"notes,omitempty"`      // what was left out or changed; of PruneRemote, the deleted copies
+	Omitted       int32                  `protobuf:"varint,3,opt,name=omitted,proto3" json:"omitted,omitempty"` // copies that a restore of everything could not take
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoteTasks) Reset() {
+	*x = RemoteTasks{}
+	mi := &file_atoll_proto_msgTypes[168]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoteTasks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoteTasks) ProtoMessage() {}
+
+func (x *RemoteTasks) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[168]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoteTasks.ProtoReflect.Descriptor instead.
+func (*RemoteTasks) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{168}
+}
+
+func (x *RemoteTasks) GetTasks() []*Task {
+	if x != nil {
+		return x.Tasks
+	}
+	return nil
+}
+
+func (x *RemoteTasks) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+func (x *RemoteTasks) GetOmitted() int32 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
+type AddRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        *Remote                `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AddRemoteRequest) Reset() {
+	*x = AddRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[169]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AddRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AddRemoteRequest) ProtoMessage() {}
+
+func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[169]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AddRemoteRequest.ProtoReflect.Descriptor instead.
+func (*AddRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{169}
+}
+
+func (x *AddRemoteRequest) GetRemote() *Remote {
+	if x != nil {
+		return x.Remote
+	}
+	return nil
+}
+
+type CheckRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        *Remote                `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Probe         string                 `protobuf:"bytes,2,opt,name=probe,proto3" json:"probe,omitempty"` // an object that has to be in the store
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckRemoteRequest) Reset() {
+	*x = CheckRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[170]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckRemoteRequest) ProtoMessage() {}
+
+func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[170]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckRemoteRequest.ProtoReflect.Descriptor instead.
+func (*CheckRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{170}
+}
+
+func (x *CheckRemoteRequest) GetRemote() *Remote {
+	if x != nil {
+		return x.Remote
+	}
+	return nil
+}
+
+func (x *CheckRemoteRequest) GetProbe() string {
+	if x != nil {
+		return x.Probe
+	}
+	return ""
+}
+
+type CheckRemoteResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckRemoteResponse) Reset() {
+	*x = CheckRemoteResponse{}
+	mi := &file_atoll_proto_msgTypes[171]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckRemoteResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckRemoteResponse) ProtoMessage() {}
+
+func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[171]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckRemoteResponse.ProtoReflect.Descriptor instead.
+func (*CheckRemoteResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{171}
+}
+
+type ListRemotesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRemotesRequest) Reset() {
+	*x = ListRemotesRequest{}
+	mi := &file_atoll_proto_msgTypes[172]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRemotesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRemotesRequest) ProtoMessage() {}
+
+func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[172]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRemotesRequest.ProtoReflect.Descriptor instead.
+func (*ListRemotesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{172}
+}
+
+type ListRemotesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remotes       []*Remote              `protobuf:"bytes,1,rep,name=remotes,proto3" json:"remotes,omitempty"`
+	Summaries     []*RemoteSummary       `protobuf:"bytes,2,rep,name=summaries,proto3" json:"summaries,omitempty"` // in the same order
+	Media         []*CopyState           `protobuf:"bytes,3,rep,name=media,proto3" json:"media,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRemotesResponse) Reset() {
+	*x = ListRemotesResponse{}
+	mi := &file_atoll_proto_msgTypes[173]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRemotesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRemotesResponse) ProtoMessage() {}
+
+func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[173]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRemotesResponse.ProtoReflect.Descriptor instead.
+func (*ListRemotesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{173}
+}
+
+func (x *ListRemotesResponse) GetRemotes() []*Remote {
+	if x != nil {
+		return x.Remotes
+	}
+	return nil
+}
+
+func (x *ListRemotesResponse) GetSummaries() []*RemoteSummary {
+	if x != nil {
+		return x.Summaries
+	}
+	return nil
+}
+
+func (x *ListRemotesResponse) GetMedia() []*CopyState {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+type SetRemoteRateRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Rate          int64                  `protobuf:"varint,2,opt,name=rate,proto3" json:"rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRemoteRateRequest) Reset() {
+	*x = SetRemoteRateRequest{}
+	mi := &file_atoll_proto_msgTypes[174]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRemoteRateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRemoteRateRequest) ProtoMessage() {}
+
+func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[174]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRemoteRateRequest.ProtoReflect.Descriptor instead.
+func (*SetRemoteRateRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{174}
+}
+
+func (x *SetRemoteRateRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetRemoteRateRequest) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+type RemoveRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveRemoteRequest) Reset() {
+	*x = RemoveRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[175]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveRemoteRequest) ProtoMessage() {}
+
+func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[175]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveRemoteRequest.ProtoReflect.Descriptor instead.
+func (*RemoveRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{175}
+}
+
+func (x *RemoveRemoteRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RemoveRemoteRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+type RemoveRemoteResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveRemoteResponse) Reset() {
+	*x = RemoveRemoteResponse{}
+	mi := &file_atoll_proto_msgTypes[176]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveRemoteResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveRemoteResponse) ProtoMessage() {}
+
+func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[176]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveRemoteResponse.ProtoReflect.Descriptor instead.
+func (*RemoveRemoteResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{176}
+}
+
+type CopyToRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Media         []string               `protobuf:"bytes,2,rep,name=media,proto3" json:"media,omitempty"` // NAME or NAME@VERSION
+	Rate          int64                  `protobuf:"varint,3,opt,name=rate,proto3" json:"rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CopyToRemoteRequest) Reset() {
+	*x = CopyToRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[177]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyToRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyToRemoteRequest) ProtoMessage() {}
+
+func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[177]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyToRemoteRequest.ProtoReflect.Descriptor instead.
+func (*CopyToRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{177}
+}
+
+func (x *CopyToRemoteRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *CopyToRemoteRequest) GetMedia() []string {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+func (x *CopyToRemoteRequest) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+type SetRemoteScheduleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Keep          string                 `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"` // empty: as the medium's schedule says now
+	Off           bool                   `protobuf:"varint,4,opt,name=off,proto3" json:"off,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRemoteScheduleRequest) Reset() {
+	*x = SetRemoteScheduleRequest{}
+	mi := &file_atoll_proto_msgTypes[178]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRemoteScheduleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRemoteScheduleRequest) ProtoMessage() {}
+
+func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[178]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRemoteScheduleRequest.ProtoReflect.Descriptor instead.
+func (*SetRemoteScheduleRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{178}
+}
+
+func (x *SetRemoteScheduleRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *SetRemoteScheduleRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetRemoteScheduleRequest) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *SetRemoteScheduleRequest) GetOff() bool {
+	if x != nil {
+		return x.Off
+	}
+	return false
+}
+
+type ListCopiesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // empty: of all media
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCopiesRequest) Reset() {
+	*x = ListCopiesRequest{}
+	mi := &file_atoll_proto_msgTypes[179]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCopiesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCopiesRequest) ProtoMessage() {}
+
+func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[179]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
+func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{179}
+}
+
+func (x *ListCopiesRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *ListCopiesRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ListCopiesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Copies        []*Copy                `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty"`    // by name, then the oldest first
+	Omitted       int32                  `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"` // beyond the first 100,000
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListCopiesResponse) Reset() {
+	*x = ListCopiesResponse{}
+	mi := &file_atoll_proto_msgTypes[180]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListCopiesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListCopiesResponse) ProtoMessage() {}
+
+func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[180]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
+func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{180}
+}
+
+func (x *ListCopiesResponse) GetCopies() []*Copy {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *ListCopiesResponse) GetOmitted() int32 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
+type VerifyRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Copy          string                 `protobuf:"bytes,2,opt,name=copy,proto3" json:"copy,omitempty"`  // NAME, NAME@VERSION or an id; empty: all
+	Read          bool                   `protobuf:"varint,3,opt,name=read,proto3" json:"read,omitempty"` // download and check all data
+	Rate          int64                  `protobuf:"varint,4,opt,name=rate,proto3" json:"rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifyRemoteRequest) Reset() {
+	*x = VerifyRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[181]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifyRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifyRemoteRequest) ProtoMessage() {}
+
+func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[181]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
+func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{181}
+}
+
+func (x *VerifyRemoteRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *VerifyRemoteRequest) GetCopy() string {
+	if x != nil {
+		return x.Copy
+	}
+	return ""
+}
+
+func (x *VerifyRemoteRequest) GetRead() bool {
+	if x != nil {
+		return x.Read
+	}
+	return false
+}
+
+func (x *VerifyRemoteRequest) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+type RestoreFromRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                  // NAME for its newest copy, NAME@VERSION or an id
+	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`                       // instead: every name that is free here
+	NewName       string                 `protobuf:"bytes,4,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"` // for a single copy
+	At            *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=at,proto3" json:"at,omitempty"`                          // ignore versions that were made later
+	Redundancy    string                 `protobuf:"bytes,6,opt,name=redundancy,proto3" json:"redundancy,omitempty"`          // empty: as the original's
+	Rate          int64                  `protobuf:"varint,7,opt,name=rate,proto3" json:"rate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoreFromRemoteRequest) Reset() {
+	*x = RestoreFromRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[182]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoreFromRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoreFromRemoteRequest) ProtoMessage() {}
+
+func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[182]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
+func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{182}
+}
+
+func (x *RestoreFromRemoteRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *RestoreFromRemoteRequest) GetCopies() []string {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *RestoreFromRemoteRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+func (x *RestoreFromRemoteRequest) GetNewName() string {
+	if x != nil {
+		return x.NewName
+	}
+	return ""
+}
+
+func (x *RestoreFromRemoteRequest) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *RestoreFromRemoteRequest) GetRedundancy() string {
+	if x != nil {
+		return x.Redundancy
+	}
+	return ""
+}
+
+func (x *RestoreFromRemoteRequest) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+type PruneRemoteRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                // NAME for all its copies, NAME@VERSION or an id
+	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only list them, in notes
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PruneRemoteRequest) Reset() {
+	*x = PruneRemoteRequest{}
+	mi := &file_atoll_proto_msgTypes[183]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PruneRemoteRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PruneRemoteRequest) ProtoMessage() {}
+
+func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[183]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
+func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{183}
+}
+
+func (x *PruneRemoteRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *PruneRemoteRequest) GetCopies() []string {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *PruneRemoteRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
 }
 
 type MountRequest struct {
@@ -10130,7 +11954,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10142,7 +11966,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[157]
+	mi := &file_atoll_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10155,7 +11979,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{157}
+	return file_atoll_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *MountRequest) GetName() string {
@@ -10213,7 +12037,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10225,7 +12049,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[158]
+	mi := &file_atoll_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10238,7 +12062,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{158}
+	return file_atoll_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *MountInfo) GetName() string {
@@ -10286,7 +12110,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10298,7 +12122,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[159]
+	mi := &file_atoll_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10311,7 +12135,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{159}
+	return file_atoll_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -10336,7 +12160,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10348,7 +12172,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[160]
+	mi := &file_atoll_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10361,7 +12185,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{160}
+	return file_atoll_proto_rawDescGZIP(), []int{187}
 }
 
 type ListMountsRequest struct {
@@ -10372,7 +12196,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10384,7 +12208,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[161]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10397,7 +12221,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{161}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 type ListMountsResponse struct {
@@ -10409,7 +12233,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10421,7 +12245,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[162]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10434,7 +12258,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{162}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -10453,7 +12277,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10465,7 +12289,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[163]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10478,7 +12302,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{163}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -10500,7 +12324,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10512,7 +12336,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[164]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10525,7 +12349,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{164}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -10576,7 +12400,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10588,7 +12412,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[165]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10601,7 +12425,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{165}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -10698,7 +12522,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10710,7 +12534,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[166]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10723,7 +12547,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{166}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -10749,7 +12573,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10761,7 +12585,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[167]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10774,7 +12598,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{167}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -10793,7 +12617,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10805,7 +12629,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[168]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10818,7 +12642,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{168}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -10836,7 +12660,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10848,7 +12672,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10861,7 +12685,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -10881,7 +12705,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10893,7 +12717,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10906,7 +12730,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -10974,7 +12798,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10986,7 +12810,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10999,7 +12823,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -11025,7 +12849,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11037,7 +12861,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11050,7 +12874,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -11115,7 +12939,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11127,7 +12951,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11140,7 +12964,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -11229,7 +13053,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11241,7 +13065,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11254,7 +13078,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -11275,7 +13099,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11287,7 +13111,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11300,7 +13124,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -11340,7 +13164,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11352,7 +13176,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11365,7 +13189,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *Client) GetProtocol() string {
@@ -11424,6 +13248,1476 @@ func (x *Client) GetState() string {
 	return ""
 }
 
+type Mirror struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`         // the same in both clusters
+	Role          string                 `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`     // source or follower; while a command runs promoting, demoting or removing
+	Peer          string                 `protobuf:"bytes,4,opt,name=peer,proto3" json:"peer,omitempty"`     // ID of the other cluster
+	Remote        string                 `protobuf:"bytes,5,opt,name=remote,proto3" json:"remote,omitempty"` // its name here; empty if it has not been added
+	Interval      *durationpb.Duration   `protobuf:"bytes,6,opt,name=interval,proto3" json:"interval,omitempty"`
+	Media         []string               `protobuf:"bytes,7,rep,name=media,proto3" json:"media,omitempty"`
+	Snapshot      string                 `protobuf:"bytes,8,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                                  // ID of the newest snapshot here
+	Copied        *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=copied,proto3" json:"copied,omitempty"`                                      // when the newest snapshot that both clusters have had was made
+	ReceivedBytes int64                  `protobuf:"varint,10,opt,name=received_bytes,json=receivedBytes,proto3" json:"received_bytes,omitempty"` // for that snapshot, by a follower
+	PendingBytes  int64                  `protobuf:"varint,11,opt,name=pending_bytes,json=pendingBytes,proto3" json:"pending_bytes,omitempty"`    // received of the next one
+	Diverged      bool                   `protobuf:"varint,12,opt,name=diverged,proto3" json:"diverged,omitempty"`                                // it has changes that the source lacks, and waits for ResyncMirror
+	Error         string                 `protobuf:"bytes,13,opt,name=error,proto3" json:"error,omitempty"`                                       // why the last attempt failed
+	Hint          string                 `protobuf:"bytes,14,opt,name=hint,proto3" json:"hint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Mirror) Reset() {
+	*x = Mirror{}
+	mi := &file_atoll_proto_msgTypes[204]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Mirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Mirror) ProtoMessage() {}
+
+func (x *Mirror) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[204]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
+func (*Mirror) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{204}
+}
+
+func (x *Mirror) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Mirror) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Mirror) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *Mirror) GetPeer() string {
+	if x != nil {
+		return x.Peer
+	}
+	return ""
+}
+
+func (x *Mirror) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *Mirror) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *Mirror) GetMedia() []string {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+func (x *Mirror) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *Mirror) GetCopied() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Copied
+	}
+	return nil
+}
+
+func (x *Mirror) GetReceivedBytes() int64 {
+	if x != nil {
+		return x.ReceivedBytes
+	}
+	return 0
+}
+
+func (x *Mirror) GetPendingBytes() int64 {
+	if x != nil {
+		return x.PendingBytes
+	}
+	return 0
+}
+
+func (x *Mirror) GetDiverged() bool {
+	if x != nil {
+		return x.Diverged
+	}
+	return false
+}
+
+func (x *Mirror) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *Mirror) GetHint() string {
+	if x != nil {
+		return x.Hint
+	}
+	return ""
+}
+
+type CreateMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Remote        string                 `protobuf:"bytes,2,opt,name=remote,proto3" json:"remote,omitempty"`
+	Media         []string               `protobuf:"bytes,3,rep,name=media,proto3" json:"media,omitempty"`           // their names at the remote, at most 64
+	Interval      *durationpb.Duration   `protobuf:"bytes,4,opt,name=interval,proto3" json:"interval,omitempty"`     // default 1 minute, at least 10 seconds
+	Directory     string                 `protobuf:"bytes,5,opt,name=directory,proto3" json:"directory,omitempty"`   // for the new media, which otherwise have the same names
+	Redundancy    string                 `protobuf:"bytes,6,opt,name=redundancy,proto3" json:"redundancy,omitempty"` // of the new media; default: this cluster's
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateMirrorRequest) Reset() {
+	*x = CreateMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[205]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateMirrorRequest) ProtoMessage() {}
+
+func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[205]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
+func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{205}
+}
+
+func (x *CreateMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CreateMirrorRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *CreateMirrorRequest) GetMedia() []string {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+func (x *CreateMirrorRequest) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *CreateMirrorRequest) GetDirectory() string {
+	if x != nil {
+		return x.Directory
+	}
+	return ""
+}
+
+func (x *CreateMirrorRequest) GetRedundancy() string {
+	if x != nil {
+		return x.Redundancy
+	}
+	return ""
+}
+
+type ListMirrorsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // only this one
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListMirrorsRequest) Reset() {
+	*x = ListMirrorsRequest{}
+	mi := &file_atoll_proto_msgTypes[206]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListMirrorsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListMirrorsRequest) ProtoMessage() {}
+
+func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[206]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
+func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{206}
+}
+
+func (x *ListMirrorsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ListMirrorsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Mirrors       []*Mirror              `protobuf:"bytes,1,rep,name=mirrors,proto3" json:"mirrors,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListMirrorsResponse) Reset() {
+	*x = ListMirrorsResponse{}
+	mi := &file_atoll_proto_msgTypes[207]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListMirrorsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListMirrorsResponse) ProtoMessage() {}
+
+func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[207]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
+func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{207}
+}
+
+func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
+	if x != nil {
+		return x.Mirrors
+	}
+	return nil
+}
+
+type UpdateMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Interval      *durationpb.Duration   `protobuf:"bytes,2,opt,name=interval,proto3" json:"interval,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateMirrorRequest) Reset() {
+	*x = UpdateMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[208]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateMirrorRequest) ProtoMessage() {}
+
+func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[208]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
+func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{208}
+}
+
+func (x *UpdateMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UpdateMirrorRequest) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+type SyncMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SyncMirrorRequest) Reset() {
+	*x = SyncMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[209]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SyncMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SyncMirrorRequest) ProtoMessage() {}
+
+func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[209]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
+func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{209}
+}
+
+func (x *SyncMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type PromoteMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // at the current snapshot, without asking the other cluster
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PromoteMirrorRequest) Reset() {
+	*x = PromoteMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[210]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PromoteMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PromoteMirrorRequest) ProtoMessage() {}
+
+func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[210]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
+func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{210}
+}
+
+func (x *PromoteMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PromoteMirrorRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+type DemoteMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DemoteMirrorRequest) Reset() {
+	*x = DemoteMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[211]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DemoteMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DemoteMirrorRequest) ProtoMessage() {}
+
+func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[211]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
+func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{211}
+}
+
+func (x *DemoteMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ResyncMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResyncMirrorRequest) Reset() {
+	*x = ResyncMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[212]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResyncMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResyncMirrorRequest) ProtoMessage() {}
+
+func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[212]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
+func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{212}
+}
+
+func (x *ResyncMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type ResyncMirrorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Mirror        *Mirror                `protobuf:"bytes,1,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	Kept          string                 `protobuf:"bytes,2,opt,name=kept,proto3" json:"kept,omitempty"` // name of the versions that have the former state
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResyncMirrorResponse) Reset() {
+	*x = ResyncMirrorResponse{}
+	mi := &file_atoll_proto_msgTypes[213]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResyncMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResyncMirrorResponse) ProtoMessage() {}
+
+func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[213]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
+func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{213}
+}
+
+func (x *ResyncMirrorResponse) GetMirror() *Mirror {
+	if x != nil {
+		return x.Mirror
+	}
+	return nil
+}
+
+func (x *ResyncMirrorResponse) GetKept() string {
+	if x != nil {
+		return x.Kept
+	}
+	return ""
+}
+
+type RemoveMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"` // set by the other cluster, which removes only the source of its own mirror
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveMirrorRequest) Reset() {
+	*x = RemoveMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[214]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveMirrorRequest) ProtoMessage() {}
+
+func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[214]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
+func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{214}
+}
+
+func (x *RemoveMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RemoveMirrorRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type RemoveMirrorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	PeerRemoved   bool                   `protobuf:"varint,1,opt,name=peer_removed,json=peerRemoved,proto3" json:"peer_removed,omitempty"` // the other cluster has forgotten it too
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveMirrorResponse) Reset() {
+	*x = RemoveMirrorResponse{}
+	mi := &file_atoll_proto_msgTypes[215]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveMirrorResponse) ProtoMessage() {}
+
+func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[215]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
+func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{215}
+}
+
+func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
+	if x != nil {
+		return x.PeerRemoved
+	}
+	return false
+}
+
+type ShareMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Peer          string                 `protobuf:"bytes,2,opt,name=peer,proto3" json:"peer,omitempty"` // ID of the calling cluster
+	Media         []string               `protobuf:"bytes,3,rep,name=media,proto3" json:"media,omitempty"`
+	Interval      *durationpb.Duration   `protobuf:"bytes,4,opt,name=interval,proto3" json:"interval,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareMirrorRequest) Reset() {
+	*x = ShareMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[216]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareMirrorRequest) ProtoMessage() {}
+
+func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[216]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
+func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{216}
+}
+
+func (x *ShareMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ShareMirrorRequest) GetPeer() string {
+	if x != nil {
+		return x.Peer
+	}
+	return ""
+}
+
+func (x *ShareMirrorRequest) GetMedia() []string {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+func (x *ShareMirrorRequest) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+type ShareMirrorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Media         []*MirrorMedium        `protobuf:"bytes,2,rep,name=media,proto3" json:"media,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareMirrorResponse) Reset() {
+	*x = ShareMirrorResponse{}
+	mi := &file_atoll_proto_msgTypes[217]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareMirrorResponse) ProtoMessage() {}
+
+func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[217]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
+func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{217}
+}
+
+func (x *ShareMirrorResponse) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ShareMirrorResponse) GetMedia() []*MirrorMedium {
+	if x != nil {
+		return x.Media
+	}
+	return nil
+}
+
+type MirrorMedium struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Layout        *MirrorLayout          `protobuf:"bytes,1,opt,name=layout,proto3" json:"layout,omitempty"`
+	Owner         string                 `protobuf:"bytes,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	Description   string                 `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
+	Cache         string                 `protobuf:"bytes,4,opt,name=cache,proto3" json:"cache,omitempty"`
+	Properties    map[string]string      `protobuf:"bytes,5,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorMedium) Reset() {
+	*x = MirrorMedium{}
+	mi := &file_atoll_proto_msgTypes[218]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorMedium) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorMedium) ProtoMessage() {}
+
+func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[218]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
+func (*MirrorMedium) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{218}
+}
+
+func (x *MirrorMedium) GetLayout() *MirrorLayout {
+	if x != nil {
+		return x.Layout
+	}
+	return nil
+}
+
+func (x *MirrorMedium) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *MirrorMedium) GetDescription() string {
+	if x != nil {
+		return x.Description
+	}
+	return ""
+}
+
+func (x *MirrorMedium) GetCache() string {
+	if x != nil {
+		return x.Cache
+	}
+	return ""
+}
+
+func (x *MirrorMedium) GetProperties() map[string]string {
+	if x != nil {
+		return x.Properties
+	}
+	return nil
+}
+
+// MirrorLayout is what a medium needs beside the pages of a version in order to open them.
+type MirrorLayout struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	SizeBytes     int64                  `protobuf:"varint,2,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	Level         int32                  `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`                         // format level of the sending cluster
+	Keyspace      string                 `protobuf:"bytes,4,opt,name=keyspace,proto3" json:"keyspace,omitempty"`                    // of a database
+	ImageSize     string                 `protobuf:"bytes,5,opt,name=image_size,json=imageSize,proto3" json:"image_size,omitempty"` // the exact size of an image that is not a multiple of 4 KiB
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorLayout) Reset() {
+	*x = MirrorLayout{}
+	mi := &file_atoll_proto_msgTypes[219]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorLayout) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorLayout) ProtoMessage() {}
+
+func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[219]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
+func (*MirrorLayout) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{219}
+}
+
+func (x *MirrorLayout) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *MirrorLayout) GetSizeBytes() int64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *MirrorLayout) GetLevel() int32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
+}
+
+func (x *MirrorLayout) GetKeyspace() string {
+	if x != nil {
+		return x.Keyspace
+	}
+	return ""
+}
+
+func (x *MirrorLayout) GetImageSize() string {
+	if x != nil {
+		return x.ImageSize
+	}
+	return ""
+}
+
+type ExchangeMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Have          []string               `protobuf:"bytes,3,rep,name=have,proto3" json:"have,omitempty"`         // IDs of the caller's snapshots, oldest first
+	Advance       bool                   `protobuf:"varint,4,opt,name=advance,proto3" json:"advance,omitempty"`  // a source is to make a snapshot if the caller has its newest
+	Interval      *durationpb.Duration   `protobuf:"bytes,5,opt,name=interval,proto3" json:"interval,omitempty"` // at which the caller follows
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExchangeMirrorRequest) Reset() {
+	*x = ExchangeMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[220]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExchangeMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExchangeMirrorRequest) ProtoMessage() {}
+
+func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[220]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
+func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{220}
+}
+
+func (x *ExchangeMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ExchangeMirrorRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ExchangeMirrorRequest) GetHave() []string {
+	if x != nil {
+		return x.Have
+	}
+	return nil
+}
+
+func (x *ExchangeMirrorRequest) GetAdvance() bool {
+	if x != nil {
+		return x.Advance
+	}
+	return false
+}
+
+func (x *ExchangeMirrorRequest) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+type ExchangeMirrorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Role          string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"`
+	Base          string                 `protobuf:"bytes,2,opt,name=base,proto3" json:"base,omitempty"`     // the newest snapshot that both have; empty for none
+	Newest        string                 `protobuf:"bytes,3,opt,name=newest,proto3" json:"newest,omitempty"` // of the answering cluster; empty for none
+	Time          *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=time,proto3" json:"time,omitempty"`     // of newest
+	Fresh         bool                   `protobuf:"varint,5,opt,name=fresh,proto3" json:"fresh,omitempty"`  // newest was made for this call
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExchangeMirrorResponse) Reset() {
+	*x = ExchangeMirrorResponse{}
+	mi := &file_atoll_proto_msgTypes[221]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExchangeMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExchangeMirrorResponse) ProtoMessage() {}
+
+func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[221]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
+func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{221}
+}
+
+func (x *ExchangeMirrorResponse) GetRole() string {
+	if x != nil {
+		return x.Role
+	}
+	return ""
+}
+
+func (x *ExchangeMirrorResponse) GetBase() string {
+	if x != nil {
+		return x.Base
+	}
+	return ""
+}
+
+func (x *ExchangeMirrorResponse) GetNewest() string {
+	if x != nil {
+		return x.Newest
+	}
+	return ""
+}
+
+func (x *ExchangeMirrorResponse) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *ExchangeMirrorResponse) GetFresh() bool {
+	if x != nil {
+		return x.Fresh
+	}
+	return false
+}
+
+type GetMirrorPagesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Index         int32                  `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"` // of the medium in the mirror
+	Snapshot      string                 `protobuf:"bytes,4,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Base          string                 `protobuf:"bytes,5,opt,name=base,proto3" json:"base,omitempty"`      // empty for all data
+	Offset        int64                  `protobuf:"varint,6,opt,name=offset,proto3" json:"offset,omitempty"` // where to resume
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetMirrorPagesRequest) Reset() {
+	*x = GetMirrorPagesRequest{}
+	mi := &file_atoll_proto_msgTypes[222]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetMirrorPagesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetMirrorPagesRequest) ProtoMessage() {}
+
+func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[222]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
+func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{222}
+}
+
+func (x *GetMirrorPagesRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *GetMirrorPagesRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *GetMirrorPagesRequest) GetIndex() int32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *GetMirrorPagesRequest) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *GetMirrorPagesRequest) GetBase() string {
+	if x != nil {
+		return x.Base
+	}
+	return ""
+}
+
+func (x *GetMirrorPagesRequest) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+// The first answer has only the layout, and the last one has done.
+type GetMirrorPagesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Layout        *MirrorLayout          `protobuf:"bytes,1,opt,name=layout,proto3" json:"layout,omitempty"`
+	Extents       []*Extent              `protobuf:"bytes,2,rep,name=extents,proto3" json:"extents,omitempty"` // ascending, in whole pages, at most 1024
+	Data          []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"`       // of the extents that are not zero, at most 1 MiB
+	Done          bool                   `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetMirrorPagesResponse) Reset() {
+	*x = GetMirrorPagesResponse{}
+	mi := &file_atoll_proto_msgTypes[223]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetMirrorPagesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetMirrorPagesResponse) ProtoMessage() {}
+
+func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[223]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
+func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{223}
+}
+
+func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
+	if x != nil {
+		return x.Layout
+	}
+	return nil
+}
+
+func (x *GetMirrorPagesResponse) GetExtents() []*Extent {
+	if x != nil {
+		return x.Extents
+	}
+	return nil
+}
+
+func (x *GetMirrorPagesResponse) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *GetMirrorPagesResponse) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+type StepMirrorRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Index         int32                  `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`                // of the medium in the mirror
+	Receive       string                 `protobuf:"bytes,4,opt,name=receive,proto3" json:"receive,omitempty"`             // ID of the pending snapshot, to receive some seconds of it
+	Keep          string                 `protobuf:"bytes,5,opt,name=keep,proto3" json:"keep,omitempty"`                   // ID of a snapshot, to show it to users
+	KeepAs        string                 `protobuf:"bytes,6,opt,name=keep_as,json=keepAs,proto3" json:"keep_as,omitempty"` // under this name
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepMirrorRequest) Reset() {
+	*x = StepMirrorRequest{}
+	mi := &file_atoll_proto_msgTypes[224]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepMirrorRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepMirrorRequest) ProtoMessage() {}
+
+func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[224]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
+func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{224}
+}
+
+func (x *StepMirrorRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *StepMirrorRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *StepMirrorRequest) GetIndex() int32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *StepMirrorRequest) GetReceive() string {
+	if x != nil {
+		return x.Receive
+	}
+	return ""
+}
+
+func (x *StepMirrorRequest) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *StepMirrorRequest) GetKeepAs() string {
+	if x != nil {
+		return x.KeepAs
+	}
+	return ""
+}
+
+type StepMirrorResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Versions      []*MirrorVersion       `protobuf:"bytes,1,rep,name=versions,proto3" json:"versions,omitempty"` // of the snapshots that the medium has now, oldest first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepMirrorResponse) Reset() {
+	*x = StepMirrorResponse{}
+	mi := &file_atoll_proto_msgTypes[225]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepMirrorResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepMirrorResponse) ProtoMessage() {}
+
+func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[225]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
+func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{225}
+}
+
+func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
+}
+
+type MirrorVersion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot      string                 `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Number        uint64                 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
+	Time          *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=time,proto3" json:"time,omitempty"` // when this cluster made it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorVersion) Reset() {
+	*x = MirrorVersion{}
+	mi := &file_atoll_proto_msgTypes[226]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorVersion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorVersion) ProtoMessage() {}
+
+func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[226]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
+func (*MirrorVersion) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{226}
+}
+
+func (x *MirrorVersion) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *MirrorVersion) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *MirrorVersion) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
 type ListKeysRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // NAME or NAME@VERSION
@@ -11438,7 +14732,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11450,7 +14744,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11463,7 +14757,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -11521,7 +14815,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11533,7 +14827,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11546,7 +14840,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{178}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -11583,7 +14877,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11595,7 +14889,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11608,7 +14902,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{179}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *Key) GetKey() []byte {
@@ -11659,7 +14953,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11671,7 +14965,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11684,7 +14978,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -11734,7 +15028,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11746,7 +15040,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11759,7 +15053,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -11806,7 +15100,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11818,7 +15112,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11831,7 +15125,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -11894,7 +15188,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11906,7 +15200,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11919,7 +15213,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -11952,7 +15246,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11964,7 +15258,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11977,7 +15271,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -11995,7 +15289,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12007,7 +15301,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12020,7 +15314,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 type AddNodeResponse struct {
@@ -12033,7 +15327,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12045,7 +15339,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12058,7 +15352,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -12115,7 +15409,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vErrorDetail\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\tR\x04hint\"\x12\n" +
-	"\x10GetStatusRequest\"\xef\b\n" +
+	"\x10GetStatusRequest\"\xa2\t\n" +
 	"\x11GetStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
@@ -12153,7 +15447,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x15raw_reclaimable_bytes\x18\x1e \x01(\x03R\x13rawReclaimableBytes\x125\n" +
 	"\n" +
 	"encryption\x18\xa0\x01 \x01(\v2\x14.atoll.v1.EncryptionR\n" +
-	"encryption\"w\n" +
+	"encryption\x121\n" +
+	"\aremotes\x18x \x03(\v2\x17.atoll.v1.RemoteSummaryR\aremotes\"w\n" +
 	"\aProblem\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x16\n" +
@@ -12418,7 +15713,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vtotal_bytes\x18\a \x01(\x03R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
-	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\x94\v\n" +
+	"free_bytes\x18\b \x01(\x03R\tfreeBytes\"\xaf\f\n" +
 	"\x06Volume\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1d\n" +
@@ -12468,7 +15763,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\vattachments\x18# \x03(\v2\x14.atoll.v1.AttachmentR\vattachments\x12\x1f\n" +
 	"\n" +
 	"encryption\x18\xa0\x01 \x01(\tR\n" +
-	"encryption\x1a=\n" +
+	"encryption\x128\n" +
+	"\rremote_copies\x18x \x03(\v2\x13.atoll.v1.CopyStateR\fremoteCopies\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18y \x01(\bR\n" +
+	"incomplete\x12\x17\n" +
+	"\x06mirror\x18\x8c\x01 \x01(\tR\x06mirror\x12&\n" +
+	"\x0emirror_version\x18\x8d\x01 \x01(\x04R\rmirrorVersion\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x0f\n" +
@@ -12506,7 +15807,23 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\"C\n" +
 	"\x13FenceVolumeResponse\x12,\n" +
-	"\x06fenced\x18\x01 \x03(\v2\x14.atoll.v1.AttachmentR\x06fenced\"\xbd\x03\n" +
+	"\x06fenced\x18\x01 \x03(\v2\x14.atoll.v1.AttachmentR\x06fenced\"9\n" +
+	"\x13FreezeVolumeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\",\n" +
+	"\x14FreezeVolumeResponse\x12\x14\n" +
+	"\x05hosts\x18\x01 \x03(\tR\x05hosts\"7\n" +
+	"\x11ThawVolumeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"\x14\n" +
+	"\x12ThawVolumeResponse\"b\n" +
+	"\x12WatchFreezeRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04host\x18\x02 \x01(\tR\x04host\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"%\n" +
+	"\x13WatchFreezeResponse\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xbd\x03\n" +
 	"\x13CreateVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -12864,7 +16181,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x03all\x18\x03 \x01(\bR\x03all\"D\n" +
 	"\x12PurgeTrashResponse\x12\x18\n" +
 	"\aremoved\x18\x01 \x01(\x05R\aremoved\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xe1\x01\n" +
+	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"\xff\x01\n" +
 	"\x04User\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fhas_password\x18\x02 \x01(\bR\vhasPassword\x12\x16\n" +
@@ -12874,12 +16191,14 @@ const file_atoll_proto_rawDesc = "" +
 	"\vquota_bytes\x18\x06 \x01(\x03R\n" +
 	"quotaBytes\x12\x1d\n" +
 	"\n" +
-	"used_bytes\x18\a \x01(\x03R\tusedBytes\"q\n" +
+	"used_bytes\x18\a \x01(\x03R\tusedBytes\x12\x1c\n" +
+	"\tdirectory\x18d \x01(\tR\tdirectory\"\x8f\x01\n" +
 	"\x11CreateUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bpassword\x18\x02 \x01(\tR\bpassword\x12\x16\n" +
 	"\x06strict\x18\x03 \x01(\bR\x06strict\x12\x14\n" +
-	"\x05admin\x18\x04 \x01(\bR\x05admin\"\x12\n" +
+	"\x05admin\x18\x04 \x01(\bR\x05admin\x12\x1c\n" +
+	"\tdirectory\x18d \x01(\tR\tdirectory\"\x12\n" +
 	"\x10ListUsersRequest\"9\n" +
 	"\x11ListUsersResponse\x12$\n" +
 	"\x05users\x18\x01 \x03(\v2\x0e.atoll.v1.UserR\x05users\"\xa2\x01\n" +
@@ -12904,7 +16223,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\aexpires\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\"'\n" +
 	"\x11DeleteUserRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x14\n" +
-	"\x12DeleteUserResponse\"\xa8\x02\n" +
+	"\x12DeleteUserResponse\"\xd6\x02\n" +
 	"\x04Task\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04what\x18\x02 \x01(\tR\x04what\x12\x12\n" +
@@ -12917,7 +16236,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05error\x18\t \x01(\tR\x05error\x124\n" +
 	"\astarted\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x120\n" +
-	"\x05ended\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\"$\n" +
+	"\x05ended\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\x05ended\x12,\n" +
+	"\x06remote\x18x \x01(\v2\x14.atoll.v1.RemoteWorkR\x06remote\"$\n" +
 	"\x10ListTasksRequest\x12\x10\n" +
 	"\x03all\x18\x01 \x01(\bR\x03all\"9\n" +
 	"\x11ListTasksResponse\x12$\n" +
@@ -12925,7 +16245,125 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0eGetTaskRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"#\n" +
 	"\x11CancelTaskRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\x95\x01\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xca\x02\n" +
+	"\x06Remote\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x16\n" +
+	"\x06region\x18\x04 \x01(\tR\x06region\x12)\n" +
+	"\x10credentials_file\x18\x05 \x01(\tR\x0fcredentialsFile\x12\x19\n" +
+	"\bkey_file\x18\x06 \x01(\tR\akeyFile\x12\x17\n" +
+	"\aca_file\x18\a \x01(\tR\x06caFile\x12 \n" +
+	"\vunencrypted\x18\b \x01(\bR\vunencrypted\x12\x12\n" +
+	"\x04rate\x18\t \x01(\x03R\x04rate\x12\x1b\n" +
+	"\tread_only\x18\n" +
+	" \x01(\bR\breadOnly\x124\n" +
+	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\"\xfe\x02\n" +
+	"\tCopyState\x12\x16\n" +
+	"\x06medium\x18\x01 \x01(\tR\x06medium\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
+	"\x06remote\x18\x03 \x01(\tR\x06remote\x12\x18\n" +
+	"\aversion\x18\x04 \x01(\x04R\aversion\x12.\n" +
+	"\x04time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x126\n" +
+	"\bfinished\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\bfinished\x125\n" +
+	"\binterval\x18\a \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x12\n" +
+	"\x04keep\x18\b \x01(\tR\x04keep\x12\x18\n" +
+	"\aoverdue\x18\t \x01(\bR\aoverdue\x12\x16\n" +
+	"\x06failed\x18\n" +
+	" \x01(\bR\x06failed\x12\x14\n" +
+	"\x05error\x18\v \x01(\tR\x05error\x12\x18\n" +
+	"\atrashed\x18\f \x01(\bR\atrashed\"\x80\x01\n" +
+	"\rRemoteSummary\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05media\x18\x02 \x01(\x05R\x05media\x12\x18\n" +
+	"\aoverdue\x18\x03 \x01(\x05R\aoverdue\x12+\n" +
+	"\x06oldest\x18\x04 \x01(\v2\x13.atoll.v1.CopyStateR\x06oldest\"\xd0\x03\n" +
+	"\x04Copy\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x14\n" +
+	"\x05owner\x18\x04 \x01(\tR\x05owner\x12\x18\n" +
+	"\aversion\x18\x05 \x01(\x04R\aversion\x12!\n" +
+	"\fversion_name\x18\x06 \x01(\tR\vversionName\x12\x12\n" +
+	"\x04memo\x18\a \x01(\tR\x04memo\x12.\n" +
+	"\x04time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x126\n" +
+	"\bfinished\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\bfinished\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\n" +
+	" \x01(\x03R\tsizeBytes\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\v \x01(\x03R\tusedBytes\x12\x1d\n" +
+	"\n" +
+	"sent_bytes\x18\f \x01(\x03R\tsentBytes\x12\x1c\n" +
+	"\tscheduled\x18\r \x01(\bR\tscheduled\x12\x18\n" +
+	"\adamaged\x18\x0e \x01(\bR\adamaged\x12\x16\n" +
+	"\x06source\x18\x0f \x01(\tR\x06source\x12\x14\n" +
+	"\x05group\x18\x10 \x01(\tR\x05group\"\xcc\x01\n" +
+	"\n" +
+	"RemoteWork\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
+	"\x06medium\x18\x02 \x01(\tR\x06medium\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x17\n" +
+	"\acopy_id\x18\x04 \x01(\tR\x06copyId\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x12\x14\n" +
+	"\x05notes\x18\x06 \x03(\tR\x05notes\x12/\n" +
+	"\afailure\x18\a \x01(\v2\x15.atoll.v1.ErrorDetailR\afailure\"c\n" +
+	"\vRemoteTasks\x12$\n" +
+	"\x05tasks\x18\x01 \x03(\v2\x0e.atoll.v1.TaskR\x05tasks\x12\x14\n" +
+	"\x05notes\x18\x02 \x03(\tR\x05notes\x12\x18\n" +
+	"\aomitted\x18\x03 \x01(\x05R\aomitted\"<\n" +
+	"\x10AddRemoteRequest\x12(\n" +
+	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\"T\n" +
+	"\x12CheckRemoteRequest\x12(\n" +
+	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\x12\x14\n" +
+	"\x05probe\x18\x02 \x01(\tR\x05probe\"\x15\n" +
+	"\x13CheckRemoteResponse\"\x14\n" +
+	"\x12ListRemotesRequest\"\xa3\x01\n" +
+	"\x13ListRemotesResponse\x12*\n" +
+	"\aremotes\x18\x01 \x03(\v2\x10.atoll.v1.RemoteR\aremotes\x125\n" +
+	"\tsummaries\x18\x02 \x03(\v2\x17.atoll.v1.RemoteSummaryR\tsummaries\x12)\n" +
+	"\x05media\x18\x03 \x03(\v2\x13.atoll.v1.CopyStateR\x05media\">\n" +
+	"\x14SetRemoteRateRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04rate\x18\x02 \x01(\x03R\x04rate\"?\n" +
+	"\x13RemoveRemoteRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\"\x16\n" +
+	"\x14RemoveRemoteResponse\"W\n" +
+	"\x13CopyToRemoteRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x14\n" +
+	"\x05media\x18\x02 \x03(\tR\x05media\x12\x12\n" +
+	"\x04rate\x18\x03 \x01(\x03R\x04rate\"l\n" +
+	"\x18SetRemoteScheduleRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
+	"\x04keep\x18\x03 \x01(\tR\x04keep\x12\x10\n" +
+	"\x03off\x18\x04 \x01(\bR\x03off\"?\n" +
+	"\x11ListCopiesRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"V\n" +
+	"\x12ListCopiesResponse\x12&\n" +
+	"\x06copies\x18\x01 \x03(\v2\x0e.atoll.v1.CopyR\x06copies\x12\x18\n" +
+	"\aomitted\x18\x02 \x01(\x05R\aomitted\"i\n" +
+	"\x13VerifyRemoteRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
+	"\x04copy\x18\x02 \x01(\tR\x04copy\x12\x12\n" +
+	"\x04read\x18\x03 \x01(\bR\x04read\x12\x12\n" +
+	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\xd7\x01\n" +
+	"\x18RestoreFromRemoteRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
+	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x10\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\x12\x19\n" +
+	"\bnew_name\x18\x04 \x01(\tR\anewName\x12*\n" +
+	"\x02at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1e\n" +
+	"\n" +
+	"redundancy\x18\x06 \x01(\tR\n" +
+	"redundancy\x12\x12\n" +
+	"\x04rate\x18\a \x01(\x03R\x04rate\"]\n" +
+	"\x12PruneRemoteRequest\x12\x16\n" +
+	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
+	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x17\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x95\x01\n" +
 	"\fMountRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x10\n" +
@@ -13032,7 +16470,120 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x120\n" +
 	"\x05since\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x14\n" +
-	"\x05state\x18\b \x01(\tR\x05state\"\x9b\x01\n" +
+	"\x05state\x18\b \x01(\tR\x05state\"\x9b\x03\n" +
+	"\x06Mirror\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
+	"\x04role\x18\x03 \x01(\tR\x04role\x12\x12\n" +
+	"\x04peer\x18\x04 \x01(\tR\x04peer\x12\x16\n" +
+	"\x06remote\x18\x05 \x01(\tR\x06remote\x125\n" +
+	"\binterval\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x14\n" +
+	"\x05media\x18\a \x03(\tR\x05media\x12\x1a\n" +
+	"\bsnapshot\x18\b \x01(\tR\bsnapshot\x122\n" +
+	"\x06copied\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x06copied\x12%\n" +
+	"\x0ereceived_bytes\x18\n" +
+	" \x01(\x03R\rreceivedBytes\x12#\n" +
+	"\rpending_bytes\x18\v \x01(\x03R\fpendingBytes\x12\x1a\n" +
+	"\bdiverged\x18\f \x01(\bR\bdiverged\x12\x14\n" +
+	"\x05error\x18\r \x01(\tR\x05error\x12\x12\n" +
+	"\x04hint\x18\x0e \x01(\tR\x04hint\"\xcc\x01\n" +
+	"\x13CreateMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
+	"\x05media\x18\x03 \x03(\tR\x05media\x125\n" +
+	"\binterval\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x1c\n" +
+	"\tdirectory\x18\x05 \x01(\tR\tdirectory\x12\x1e\n" +
+	"\n" +
+	"redundancy\x18\x06 \x01(\tR\n" +
+	"redundancy\"(\n" +
+	"\x12ListMirrorsRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"A\n" +
+	"\x13ListMirrorsResponse\x12*\n" +
+	"\amirrors\x18\x01 \x03(\v2\x10.atoll.v1.MirrorR\amirrors\"`\n" +
+	"\x13UpdateMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x125\n" +
+	"\binterval\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\binterval\"'\n" +
+	"\x11SyncMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"@\n" +
+	"\x14PromoteMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\")\n" +
+	"\x13DemoteMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\")\n" +
+	"\x13ResyncMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"T\n" +
+	"\x14ResyncMirrorResponse\x12(\n" +
+	"\x06mirror\x18\x01 \x01(\v2\x10.atoll.v1.MirrorR\x06mirror\x12\x12\n" +
+	"\x04kept\x18\x02 \x01(\tR\x04kept\"9\n" +
+	"\x13RemoveMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"9\n" +
+	"\x14RemoveMirrorResponse\x12!\n" +
+	"\fpeer_removed\x18\x01 \x01(\bR\vpeerRemoved\"\x89\x01\n" +
+	"\x12ShareMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04peer\x18\x02 \x01(\tR\x04peer\x12\x14\n" +
+	"\x05media\x18\x03 \x03(\tR\x05media\x125\n" +
+	"\binterval\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\binterval\"S\n" +
+	"\x13ShareMirrorResponse\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12,\n" +
+	"\x05media\x18\x02 \x03(\v2\x16.atoll.v1.MirrorMediumR\x05media\"\x93\x02\n" +
+	"\fMirrorMedium\x12.\n" +
+	"\x06layout\x18\x01 \x01(\v2\x16.atoll.v1.MirrorLayoutR\x06layout\x12\x14\n" +
+	"\x05owner\x18\x02 \x01(\tR\x05owner\x12 \n" +
+	"\vdescription\x18\x03 \x01(\tR\vdescription\x12\x14\n" +
+	"\x05cache\x18\x04 \x01(\tR\x05cache\x12F\n" +
+	"\n" +
+	"properties\x18\x05 \x03(\v2&.atoll.v1.MirrorMedium.PropertiesEntryR\n" +
+	"properties\x1a=\n" +
+	"\x0fPropertiesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x92\x01\n" +
+	"\fMirrorLayout\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\x02 \x01(\x03R\tsizeBytes\x12\x14\n" +
+	"\x05level\x18\x03 \x01(\x05R\x05level\x12\x1a\n" +
+	"\bkeyspace\x18\x04 \x01(\tR\bkeyspace\x12\x1d\n" +
+	"\n" +
+	"image_size\x18\x05 \x01(\tR\timageSize\"\xa0\x01\n" +
+	"\x15ExchangeMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
+	"\x04have\x18\x03 \x03(\tR\x04have\x12\x18\n" +
+	"\aadvance\x18\x04 \x01(\bR\aadvance\x125\n" +
+	"\binterval\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\binterval\"\x9e\x01\n" +
+	"\x16ExchangeMirrorResponse\x12\x12\n" +
+	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
+	"\x04base\x18\x02 \x01(\tR\x04base\x12\x16\n" +
+	"\x06newest\x18\x03 \x01(\tR\x06newest\x12.\n" +
+	"\x04time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
+	"\x05fresh\x18\x05 \x01(\bR\x05fresh\"\x99\x01\n" +
+	"\x15GetMirrorPagesRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x05R\x05index\x12\x1a\n" +
+	"\bsnapshot\x18\x04 \x01(\tR\bsnapshot\x12\x12\n" +
+	"\x04base\x18\x05 \x01(\tR\x04base\x12\x16\n" +
+	"\x06offset\x18\x06 \x01(\x03R\x06offset\"\x9c\x01\n" +
+	"\x16GetMirrorPagesResponse\x12.\n" +
+	"\x06layout\x18\x01 \x01(\v2\x16.atoll.v1.MirrorLayoutR\x06layout\x12*\n" +
+	"\aextents\x18\x02 \x03(\v2\x10.atoll.v1.ExtentR\aextents\x12\x12\n" +
+	"\x04data\x18\x03 \x01(\fR\x04data\x12\x12\n" +
+	"\x04done\x18\x04 \x01(\bR\x04done\"\x94\x01\n" +
+	"\x11StepMirrorRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x05R\x05index\x12\x18\n" +
+	"\areceive\x18\x04 \x01(\tR\areceive\x12\x12\n" +
+	"\x04keep\x18\x05 \x01(\tR\x04keep\x12\x17\n" +
+	"\akeep_as\x18\x06 \x01(\tR\x06keepAs\"I\n" +
+	"\x12StepMirrorResponse\x123\n" +
+	"\bversions\x18\x01 \x03(\v2\x17.atoll.v1.MirrorVersionR\bversions\"s\n" +
+	"\rMirrorVersion\x12\x1a\n" +
+	"\bsnapshot\x18\x01 \x01(\tR\bsnapshot\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x04R\x06number\x12.\n" +
+	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\x9b\x01\n" +
 	"\x0fListKeysRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\fR\x06prefix\x12\x1a\n" +
@@ -13111,7 +16662,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\rBackupCluster\x12\x1e.atoll.v1.BackupClusterRequest\x1a\x1f.atoll.v1.BackupClusterResponse0\x01\x12<\n" +
 	"\n" +
 	"ListEvents\x12\x1b.atoll.v1.ListEventsRequest\x1a\x0f.atoll.v1.Event0\x01\x12>\n" +
-	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xda\x06\n" +
+	"\aGetLoad\x12\x18.atoll.v1.GetLoadRequest\x1a\x19.atoll.v1.GetLoadResponse2\xbe\b\n" +
 	"\rVolumeService\x12?\n" +
 	"\fCreateVolume\x12\x1d.atoll.v1.CreateVolumeRequest\x1a\x10.atoll.v1.Volume\x12J\n" +
 	"\vListVolumes\x12\x1c.atoll.v1.ListVolumesRequest\x1a\x1d.atoll.v1.ListVolumesResponse\x129\n" +
@@ -13126,7 +16677,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"MoveVolume\x12\x1b.atoll.v1.MoveVolumeRequest\x1a\x10.atoll.v1.Volume\x12M\n" +
 	"\fAttachVolume\x12\x1d.atoll.v1.AttachVolumeRequest\x1a\x1e.atoll.v1.AttachVolumeResponse\x12J\n" +
-	"\vFenceVolume\x12\x1c.atoll.v1.FenceVolumeRequest\x1a\x1d.atoll.v1.FenceVolumeResponse2\xe3\t\n" +
+	"\vFenceVolume\x12\x1c.atoll.v1.FenceVolumeRequest\x1a\x1d.atoll.v1.FenceVolumeResponse\x12M\n" +
+	"\fFreezeVolume\x12\x1d.atoll.v1.FreezeVolumeRequest\x1a\x1e.atoll.v1.FreezeVolumeResponse\x12G\n" +
+	"\n" +
+	"ThawVolume\x12\x1b.atoll.v1.ThawVolumeRequest\x1a\x1c.atoll.v1.ThawVolumeResponse\x12J\n" +
+	"\vWatchFreeze\x12\x1c.atoll.v1.WatchFreezeRequest\x1a\x1d.atoll.v1.WatchFreezeResponse2\xe3\t\n" +
 	"\x0eVersionService\x12P\n" +
 	"\rCreateVersion\x12\x1e.atoll.v1.CreateVersionRequest\x1a\x1f.atoll.v1.CreateVersionResponse\x12D\n" +
 	"\tHoldGroup\x12\x1a.atoll.v1.HoldGroupRequest\x1a\x1b.atoll.v1.HoldGroupResponse\x12L\n" +
@@ -13176,12 +16731,40 @@ const file_atoll_proto_rawDesc = "" +
 	"\tListTasks\x12\x1a.atoll.v1.ListTasksRequest\x1a\x1b.atoll.v1.ListTasksResponse\x123\n" +
 	"\aGetTask\x12\x18.atoll.v1.GetTaskRequest\x1a\x0e.atoll.v1.Task\x129\n" +
 	"\n" +
-	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xcd\x01\n" +
+	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xab\x06\n" +
+	"\rRemoteService\x129\n" +
+	"\tAddRemote\x12\x1a.atoll.v1.AddRemoteRequest\x1a\x10.atoll.v1.Remote\x12J\n" +
+	"\vCheckRemote\x12\x1c.atoll.v1.CheckRemoteRequest\x1a\x1d.atoll.v1.CheckRemoteResponse\x12J\n" +
+	"\vListRemotes\x12\x1c.atoll.v1.ListRemotesRequest\x1a\x1d.atoll.v1.ListRemotesResponse\x12A\n" +
+	"\rSetRemoteRate\x12\x1e.atoll.v1.SetRemoteRateRequest\x1a\x10.atoll.v1.Remote\x12M\n" +
+	"\fRemoveRemote\x12\x1d.atoll.v1.RemoveRemoteRequest\x1a\x1e.atoll.v1.RemoveRemoteResponse\x12D\n" +
+	"\fCopyToRemote\x12\x1d.atoll.v1.CopyToRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12L\n" +
+	"\x11SetRemoteSchedule\x12\".atoll.v1.SetRemoteScheduleRequest\x1a\x13.atoll.v1.CopyState\x12G\n" +
+	"\n" +
+	"ListCopies\x12\x1b.atoll.v1.ListCopiesRequest\x1a\x1c.atoll.v1.ListCopiesResponse\x12D\n" +
+	"\fVerifyRemote\x12\x1d.atoll.v1.VerifyRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12N\n" +
+	"\x11RestoreFromRemote\x12\".atoll.v1.RestoreFromRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12B\n" +
+	"\vPruneRemote\x12\x1c.atoll.v1.PruneRemoteRequest\x1a\x15.atoll.v1.RemoteTasks2\xcd\x01\n" +
 	"\fMountService\x124\n" +
 	"\x05Mount\x12\x16.atoll.v1.MountRequest\x1a\x13.atoll.v1.MountInfo\x12>\n" +
 	"\aUnmount\x12\x18.atoll.v1.UnmountRequest\x1a\x19.atoll.v1.UnmountResponse\x12G\n" +
 	"\n" +
-	"ListMounts\x12\x1b.atoll.v1.ListMountsRequest\x1a\x1c.atoll.v1.ListMountsResponse2\xa7\x04\n" +
+	"ListMounts\x12\x1b.atoll.v1.ListMountsRequest\x1a\x1c.atoll.v1.ListMountsResponse2\xfd\x06\n" +
+	"\rMirrorService\x12?\n" +
+	"\fCreateMirror\x12\x1d.atoll.v1.CreateMirrorRequest\x1a\x10.atoll.v1.Mirror\x12J\n" +
+	"\vListMirrors\x12\x1c.atoll.v1.ListMirrorsRequest\x1a\x1d.atoll.v1.ListMirrorsResponse\x12?\n" +
+	"\fUpdateMirror\x12\x1d.atoll.v1.UpdateMirrorRequest\x1a\x10.atoll.v1.Mirror\x12;\n" +
+	"\n" +
+	"SyncMirror\x12\x1b.atoll.v1.SyncMirrorRequest\x1a\x10.atoll.v1.Mirror\x12A\n" +
+	"\rPromoteMirror\x12\x1e.atoll.v1.PromoteMirrorRequest\x1a\x10.atoll.v1.Mirror\x12?\n" +
+	"\fDemoteMirror\x12\x1d.atoll.v1.DemoteMirrorRequest\x1a\x10.atoll.v1.Mirror\x12M\n" +
+	"\fResyncMirror\x12\x1d.atoll.v1.ResyncMirrorRequest\x1a\x1e.atoll.v1.ResyncMirrorResponse\x12M\n" +
+	"\fRemoveMirror\x12\x1d.atoll.v1.RemoveMirrorRequest\x1a\x1e.atoll.v1.RemoveMirrorResponse\x12J\n" +
+	"\vShareMirror\x12\x1c.atoll.v1.ShareMirrorRequest\x1a\x1d.atoll.v1.ShareMirrorResponse\x12S\n" +
+	"\x0eExchangeMirror\x12\x1f.atoll.v1.ExchangeMirrorRequest\x1a .atoll.v1.ExchangeMirrorResponse\x12U\n" +
+	"\x0eGetMirrorPages\x12\x1f.atoll.v1.GetMirrorPagesRequest\x1a .atoll.v1.GetMirrorPagesResponse0\x01\x12G\n" +
+	"\n" +
+	"StepMirror\x12\x1b.atoll.v1.StepMirrorRequest\x1a\x1c.atoll.v1.StepMirrorResponse2\xa7\x04\n" +
 	"\x0eInsightService\x12G\n" +
 	"\n" +
 	"GetHistory\x12\x1b.atoll.v1.GetHistoryRequest\x1a\x1c.atoll.v1.GetHistoryResponse\x12\\\n" +
@@ -13213,7 +16796,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 195)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 246)
 var file_atoll_proto_goTypes = []any{
 	(*Encryption)(nil),                // 0: atoll.v1.Encryption
 	(*GetEncryptionRequest)(nil),      // 1: atoll.v1.GetEncryptionRequest
@@ -13289,433 +16872,571 @@ var file_atoll_proto_goTypes = []any{
 	(*AttachVolumeResponse)(nil),      // 71: atoll.v1.AttachVolumeResponse
 	(*FenceVolumeRequest)(nil),        // 72: atoll.v1.FenceVolumeRequest
 	(*FenceVolumeResponse)(nil),       // 73: atoll.v1.FenceVolumeResponse
-	(*CreateVolumeRequest)(nil),       // 74: atoll.v1.CreateVolumeRequest
-	(*SetRedundancyRequest)(nil),      // 75: atoll.v1.SetRedundancyRequest
-	(*RecoverVolumeRequest)(nil),      // 76: atoll.v1.RecoverVolumeRequest
-	(*MoveVolumeRequest)(nil),         // 77: atoll.v1.MoveVolumeRequest
-	(*ListVolumesRequest)(nil),        // 78: atoll.v1.ListVolumesRequest
-	(*CountMediaRequest)(nil),         // 79: atoll.v1.CountMediaRequest
-	(*CountMediaResponse)(nil),        // 80: atoll.v1.CountMediaResponse
-	(*ListVolumesResponse)(nil),       // 81: atoll.v1.ListVolumesResponse
-	(*GetVolumeRequest)(nil),          // 82: atoll.v1.GetVolumeRequest
-	(*ResizeVolumeRequest)(nil),       // 83: atoll.v1.ResizeVolumeRequest
-	(*DeleteVolumeRequest)(nil),       // 84: atoll.v1.DeleteVolumeRequest
-	(*DeleteVolumeResponse)(nil),      // 85: atoll.v1.DeleteVolumeResponse
-	(*CheckVolumeRequest)(nil),        // 86: atoll.v1.CheckVolumeRequest
-	(*CheckVolumeResponse)(nil),       // 87: atoll.v1.CheckVolumeResponse
-	(*Version)(nil),                   // 88: atoll.v1.Version
-	(*CreateVersionRequest)(nil),      // 89: atoll.v1.CreateVersionRequest
-	(*CreateVersionResponse)(nil),     // 90: atoll.v1.CreateVersionResponse
-	(*HoldGroupRequest)(nil),          // 91: atoll.v1.HoldGroupRequest
-	(*HoldGroupResponse)(nil),         // 92: atoll.v1.HoldGroupResponse
-	(*SettleGroupRequest)(nil),        // 93: atoll.v1.SettleGroupRequest
-	(*ListVersionsRequest)(nil),       // 94: atoll.v1.ListVersionsRequest
-	(*ListVersionsResponse)(nil),      // 95: atoll.v1.ListVersionsResponse
-	(*UpdateVersionRequest)(nil),      // 96: atoll.v1.UpdateVersionRequest
-	(*DeleteVersionRequest)(nil),      // 97: atoll.v1.DeleteVersionRequest
-	(*DeleteVersionResponse)(nil),     // 98: atoll.v1.DeleteVersionResponse
-	(*ReleaseVersionRequest)(nil),     // 99: atoll.v1.ReleaseVersionRequest
-	(*RestoreVersionRequest)(nil),     // 100: atoll.v1.RestoreVersionRequest
-	(*RestoreVersionResponse)(nil),    // 101: atoll.v1.RestoreVersionResponse
-	(*CloneVersionRequest)(nil),       // 102: atoll.v1.CloneVersionRequest
-	(*FlattenRequest)(nil),            // 103: atoll.v1.FlattenRequest
-	(*ListChildrenRequest)(nil),       // 104: atoll.v1.ListChildrenRequest
-	(*ListChildrenResponse)(nil),      // 105: atoll.v1.ListChildrenResponse
-	(*Child)(nil),                     // 106: atoll.v1.Child
-	(*DiffRequest)(nil),               // 107: atoll.v1.DiffRequest
-	(*DiffResponse)(nil),              // 108: atoll.v1.DiffResponse
-	(*KeyChange)(nil),                 // 109: atoll.v1.KeyChange
-	(*Extent)(nil),                    // 110: atoll.v1.Extent
-	(*SetScheduleRequest)(nil),        // 111: atoll.v1.SetScheduleRequest
-	(*SetScheduleResponse)(nil),       // 112: atoll.v1.SetScheduleResponse
-	(*BeginImportRequest)(nil),        // 113: atoll.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),       // 114: atoll.v1.BeginImportResponse
-	(*CommitImportRequest)(nil),       // 115: atoll.v1.CommitImportRequest
-	(*AbortImportRequest)(nil),        // 116: atoll.v1.AbortImportRequest
-	(*AbortImportResponse)(nil),       // 117: atoll.v1.AbortImportResponse
-	(*KeepImportRequest)(nil),         // 118: atoll.v1.KeepImportRequest
-	(*KeepImportResponse)(nil),        // 119: atoll.v1.KeepImportResponse
-	(*Entry)(nil),                     // 120: atoll.v1.Entry
-	(*MakeDirectoryRequest)(nil),      // 121: atoll.v1.MakeDirectoryRequest
-	(*RemoveDirectoryRequest)(nil),    // 122: atoll.v1.RemoveDirectoryRequest
-	(*RemoveDirectoryResponse)(nil),   // 123: atoll.v1.RemoveDirectoryResponse
-	(*ListDirectoryRequest)(nil),      // 124: atoll.v1.ListDirectoryRequest
-	(*ListDirectoryResponse)(nil),     // 125: atoll.v1.ListDirectoryResponse
-	(*GetEntryRequest)(nil),           // 126: atoll.v1.GetEntryRequest
-	(*RenameRequest)(nil),             // 127: atoll.v1.RenameRequest
-	(*ChangeOwnerRequest)(nil),        // 128: atoll.v1.ChangeOwnerRequest
-	(*SetPropertiesRequest)(nil),      // 129: atoll.v1.SetPropertiesRequest
-	(*Limits)(nil),                    // 130: atoll.v1.Limits
-	(*Limit)(nil),                     // 131: atoll.v1.Limit
-	(*SetQuotaRequest)(nil),           // 132: atoll.v1.SetQuotaRequest
-	(*Quota)(nil),                     // 133: atoll.v1.Quota
-	(*SetLimitsRequest)(nil),          // 134: atoll.v1.SetLimitsRequest
-	(*TrashEntry)(nil),                // 135: atoll.v1.TrashEntry
-	(*MoveToTrashRequest)(nil),        // 136: atoll.v1.MoveToTrashRequest
-	(*ListTrashRequest)(nil),          // 137: atoll.v1.ListTrashRequest
-	(*ListTrashResponse)(nil),         // 138: atoll.v1.ListTrashResponse
-	(*RestoreTrashRequest)(nil),       // 139: atoll.v1.RestoreTrashRequest
-	(*PurgeTrashRequest)(nil),         // 140: atoll.v1.PurgeTrashRequest
-	(*PurgeTrashResponse)(nil),        // 141: atoll.v1.PurgeTrashResponse
-	(*User)(nil),                      // 142: atoll.v1.User
-	(*CreateUserRequest)(nil),         // 143: atoll.v1.CreateUserRequest
-	(*ListUsersRequest)(nil),          // 144: atoll.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),         // 145: atoll.v1.ListUsersResponse
-	(*UpdateUserRequest)(nil),         // 146: atoll.v1.UpdateUserRequest
-	(*AuthenticateRequest)(nil),       // 147: atoll.v1.AuthenticateRequest
-	(*CertifyUserRequest)(nil),        // 148: atoll.v1.CertifyUserRequest
-	(*CertifyUserResponse)(nil),       // 149: atoll.v1.CertifyUserResponse
-	(*DeleteUserRequest)(nil),         // 150: atoll.v1.DeleteUserRequest
-	(*DeleteUserResponse)(nil),        // 151: atoll.v1.DeleteUserResponse
-	(*Task)(nil),                      // 152: atoll.v1.Task
-	(*ListTasksRequest)(nil),          // 153: atoll.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),         // 154: atoll.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),            // 155: atoll.v1.GetTaskRequest
-	(*CancelTaskRequest)(nil),         // 156: atoll.v1.CancelTaskRequest
-	(*MountRequest)(nil),              // 157: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 158: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 159: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 160: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 161: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 162: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 163: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 164: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 165: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 166: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 167: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 168: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 169: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 170: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 171: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 172: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 173: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 174: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 175: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 176: atoll.v1.Client
-	(*ListKeysRequest)(nil),           // 177: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 178: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 179: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 180: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 181: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 182: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 183: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 184: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 185: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 186: atoll.v1.AddNodeResponse
-	nil,                               // 187: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 188: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 189: atoll.v1.Version.PropertiesEntry
-	nil,                               // 190: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 191: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 192: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 193: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 194: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 195: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 196: google.protobuf.Duration
+	(*FreezeVolumeRequest)(nil),       // 74: atoll.v1.FreezeVolumeRequest
+	(*FreezeVolumeResponse)(nil),      // 75: atoll.v1.FreezeVolumeResponse
+	(*ThawVolumeRequest)(nil),         // 76: atoll.v1.ThawVolumeRequest
+	(*ThawVolumeResponse)(nil),        // 77: atoll.v1.ThawVolumeResponse
+	(*WatchFreezeRequest)(nil),        // 78: atoll.v1.WatchFreezeRequest
+	(*WatchFreezeResponse)(nil),       // 79: atoll.v1.WatchFreezeResponse
+	(*CreateVolumeRequest)(nil),       // 80: atoll.v1.CreateVolumeRequest
+	(*SetRedundancyRequest)(nil),      // 81: atoll.v1.SetRedundancyRequest
+	(*RecoverVolumeRequest)(nil),      // 82: atoll.v1.RecoverVolumeRequest
+	(*MoveVolumeRequest)(nil),         // 83: atoll.v1.MoveVolumeRequest
+	(*ListVolumesRequest)(nil),        // 84: atoll.v1.ListVolumesRequest
+	(*CountMediaRequest)(nil),         // 85: atoll.v1.CountMediaRequest
+	(*CountMediaResponse)(nil),        // 86: atoll.v1.CountMediaResponse
+	(*ListVolumesResponse)(nil),       // 87: atoll.v1.ListVolumesResponse
+	(*GetVolumeRequest)(nil),          // 88: atoll.v1.GetVolumeRequest
+	(*ResizeVolumeRequest)(nil),       // 89: atoll.v1.ResizeVolumeRequest
+	(*DeleteVolumeRequest)(nil),       // 90: atoll.v1.DeleteVolumeRequest
+	(*DeleteVolumeResponse)(nil),      // 91: atoll.v1.DeleteVolumeResponse
+	(*CheckVolumeRequest)(nil),        // 92: atoll.v1.CheckVolumeRequest
+	(*CheckVolumeResponse)(nil),       // 93: atoll.v1.CheckVolumeResponse
+	(*Version)(nil),                   // 94: atoll.v1.Version
+	(*CreateVersionRequest)(nil),      // 95: atoll.v1.CreateVersionRequest
+	(*CreateVersionResponse)(nil),     // 96: atoll.v1.CreateVersionResponse
+	(*HoldGroupRequest)(nil),          // 97: atoll.v1.HoldGroupRequest
+	(*HoldGroupResponse)(nil),         // 98: atoll.v1.HoldGroupResponse
+	(*SettleGroupRequest)(nil),        // 99: atoll.v1.SettleGroupRequest
+	(*ListVersionsRequest)(nil),       // 100: atoll.v1.ListVersionsRequest
+	(*ListVersionsResponse)(nil),      // 101: atoll.v1.ListVersionsResponse
+	(*UpdateVersionRequest)(nil),      // 102: atoll.v1.UpdateVersionRequest
+	(*DeleteVersionRequest)(nil),      // 103: atoll.v1.DeleteVersionRequest
+	(*DeleteVersionResponse)(nil),     // 104: atoll.v1.DeleteVersionResponse
+	(*ReleaseVersionRequest)(nil),     // 105: atoll.v1.ReleaseVersionRequest
+	(*RestoreVersionRequest)(nil),     // 106: atoll.v1.RestoreVersionRequest
+	(*RestoreVersionResponse)(nil),    // 107: atoll.v1.RestoreVersionResponse
+	(*CloneVersionRequest)(nil),       // 108: atoll.v1.CloneVersionRequest
+	(*FlattenRequest)(nil),            // 109: atoll.v1.FlattenRequest
+	(*ListChildrenRequest)(nil),       // 110: atoll.v1.ListChildrenRequest
+	(*ListChildrenResponse)(nil),      // 111: atoll.v1.ListChildrenResponse
+	(*Child)(nil),                     // 112: atoll.v1.Child
+	(*DiffRequest)(nil),               // 113: atoll.v1.DiffRequest
+	(*DiffResponse)(nil),              // 114: atoll.v1.DiffResponse
+	(*KeyChange)(nil),                 // 115: atoll.v1.KeyChange
+	(*Extent)(nil),                    // 116: atoll.v1.Extent
+	(*SetScheduleRequest)(nil),        // 117: atoll.v1.SetScheduleRequest
+	(*SetScheduleResponse)(nil),       // 118: atoll.v1.SetScheduleResponse
+	(*BeginImportRequest)(nil),        // 119: atoll.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),       // 120: atoll.v1.BeginImportResponse
+	(*CommitImportRequest)(nil),       // 121: atoll.v1.CommitImportRequest
+	(*AbortImportRequest)(nil),        // 122: atoll.v1.AbortImportRequest
+	(*AbortImportResponse)(nil),       // 123: atoll.v1.AbortImportResponse
+	(*KeepImportRequest)(nil),         // 124: atoll.v1.KeepImportRequest
+	(*KeepImportResponse)(nil),        // 125: atoll.v1.KeepImportResponse
+	(*Entry)(nil),                     // 126: atoll.v1.Entry
+	(*MakeDirectoryRequest)(nil),      // 127: atoll.v1.MakeDirectoryRequest
+	(*RemoveDirectoryRequest)(nil),    // 128: atoll.v1.RemoveDirectoryRequest
+	(*RemoveDirectoryResponse)(nil),   // 129: atoll.v1.RemoveDirectoryResponse
+	(*ListDirectoryRequest)(nil),      // 130: atoll.v1.ListDirectoryRequest
+	(*ListDirectoryResponse)(nil),     // 131: atoll.v1.ListDirectoryResponse
+	(*GetEntryRequest)(nil),           // 132: atoll.v1.GetEntryRequest
+	(*RenameRequest)(nil),             // 133: atoll.v1.RenameRequest
+	(*ChangeOwnerRequest)(nil),        // 134: atoll.v1.ChangeOwnerRequest
+	(*SetPropertiesRequest)(nil),      // 135: atoll.v1.SetPropertiesRequest
+	(*Limits)(nil),                    // 136: atoll.v1.Limits
+	(*Limit)(nil),                     // 137: atoll.v1.Limit
+	(*SetQuotaRequest)(nil),           // 138: atoll.v1.SetQuotaRequest
+	(*Quota)(nil),                     // 139: atoll.v1.Quota
+	(*SetLimitsRequest)(nil),          // 140: atoll.v1.SetLimitsRequest
+	(*TrashEntry)(nil),                // 141: atoll.v1.TrashEntry
+	(*MoveToTrashRequest)(nil),        // 142: atoll.v1.MoveToTrashRequest
+	(*ListTrashRequest)(nil),          // 143: atoll.v1.ListTrashRequest
+	(*ListTrashResponse)(nil),         // 144: atoll.v1.ListTrashResponse
+	(*RestoreTrashRequest)(nil),       // 145: atoll.v1.RestoreTrashRequest
+	(*PurgeTrashRequest)(nil),         // 146: atoll.v1.PurgeTrashRequest
+	(*PurgeTrashResponse)(nil),        // 147: atoll.v1.PurgeTrashResponse
+	(*User)(nil),                      // 148: atoll.v1.User
+	(*CreateUserRequest)(nil),         // 149: atoll.v1.CreateUserRequest
+	(*ListUsersRequest)(nil),          // 150: atoll.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),         // 151: atoll.v1.ListUsersResponse
+	(*UpdateUserRequest)(nil),         // 152: atoll.v1.UpdateUserRequest
+	(*AuthenticateRequest)(nil),       // 153: atoll.v1.AuthenticateRequest
+	(*CertifyUserRequest)(nil),        // 154: atoll.v1.CertifyUserRequest
+	(*CertifyUserResponse)(nil),       // 155: atoll.v1.CertifyUserResponse
+	(*DeleteUserRequest)(nil),         // 156: atoll.v1.DeleteUserRequest
+	(*DeleteUserResponse)(nil),        // 157: atoll.v1.DeleteUserResponse
+	(*Task)(nil),                      // 158: atoll.v1.Task
+	(*ListTasksRequest)(nil),          // 159: atoll.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),         // 160: atoll.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),            // 161: atoll.v1.GetTaskRequest
+	(*CancelTaskRequest)(nil),         // 162: atoll.v1.CancelTaskRequest
+	(*Remote)(nil),                    // 163: atoll.v1.Remote
+	(*CopyState)(nil),                 // 164: atoll.v1.CopyState
+	(*RemoteSummary)(nil),             // 165: atoll.v1.RemoteSummary
+	(*Copy)(nil),                      // 166: atoll.v1.Copy
+	(*RemoteWork)(nil),                // 167: atoll.v1.RemoteWork
+	(*RemoteTasks)(nil),               // 168: atoll.v1.RemoteTasks
+	(*AddRemoteRequest)(nil),          // 169: atoll.v1.AddRemoteRequest
+	(*CheckRemoteRequest)(nil),        // 170: atoll.v1.CheckRemoteRequest
+	(*CheckRemoteResponse)(nil),       // 171: atoll.v1.CheckRemoteResponse
+	(*ListRemotesRequest)(nil),        // 172: atoll.v1.ListRemotesRequest
+	(*ListRemotesResponse)(nil),       // 173: atoll.v1.ListRemotesResponse
+	(*SetRemoteRateRequest)(nil),      // 174: atoll.v1.SetRemoteRateRequest
+	(*RemoveRemoteRequest)(nil),       // 175: atoll.v1.RemoveRemoteRequest
+	(*RemoveRemoteResponse)(nil),      // 176: atoll.v1.RemoveRemoteResponse
+	(*CopyToRemoteRequest)(nil),       // 177: atoll.v1.CopyToRemoteRequest
+	(*SetRemoteScheduleRequest)(nil),  // 178: atoll.v1.SetRemoteScheduleRequest
+	(*ListCopiesRequest)(nil),         // 179: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),        // 180: atoll.v1.ListCopiesResponse
+	(*VerifyRemoteRequest)(nil),       // 181: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),  // 182: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),        // 183: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),              // 184: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 185: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 186: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 187: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 188: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 189: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 190: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 191: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 192: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 193: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 194: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 195: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 196: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 197: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 198: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 199: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 200: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 201: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 202: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 203: atoll.v1.Client
+	(*Mirror)(nil),                    // 204: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),       // 205: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),        // 206: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),       // 207: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),       // 208: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),         // 209: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),      // 210: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),       // 211: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),       // 212: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),      // 213: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),       // 214: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),      // 215: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),        // 216: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),       // 217: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),              // 218: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),              // 219: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),     // 220: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),    // 221: atoll.v1.ExchangeMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 222: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 223: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 224: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 225: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 226: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 227: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 228: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 229: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 230: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 231: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 232: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 233: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 234: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 235: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 236: atoll.v1.AddNodeResponse
+	nil,                               // 237: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 238: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 239: atoll.v1.Version.PropertiesEntry
+	nil,                               // 240: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 241: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 242: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 243: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 244: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 245: atoll.v1.MirrorMedium.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 246: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 247: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	0,   // 0: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	3,   // 1: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	16,  // 2: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	195, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	246, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	13,  // 4: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	14,  // 5: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	15,  // 6: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	12,  // 7: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	0,   // 8: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
-	196, // 9: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	195, // 10: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	195, // 11: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
-	19,  // 12: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	196, // 13: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	195, // 14: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
-	20,  // 15: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
-	25,  // 16: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	196, // 17: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
-	30,  // 18: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	196, // 19: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	195, // 20: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
-	37,  // 21: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
-	52,  // 22: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
-	48,  // 23: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	195, // 24: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	195, // 25: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	196, // 26: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	195, // 27: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	195, // 28: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
-	56,  // 29: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	195, // 30: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	195, // 31: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	195, // 32: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	195, // 33: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	195, // 34: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
-	65,  // 35: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
-	67,  // 36: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
-	66,  // 37: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	196, // 38: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	196, // 39: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	195, // 40: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	187, // 41: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	130, // 42: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	195, // 43: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	69,  // 44: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	195, // 45: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
-	69,  // 46: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	69,  // 47: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	188, // 48: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	130, // 49: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	68,  // 50: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
-	68,  // 51: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	195, // 52: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	195, // 53: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	189, // 54: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	190, // 55: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	88,  // 56: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	89,  // 57: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	88,  // 58: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	88,  // 59: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	88,  // 60: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	88,  // 61: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	191, // 62: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	106, // 63: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	110, // 64: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	109, // 65: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	192, // 66: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	195, // 67: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	193, // 68: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	120, // 69: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	194, // 70: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	131, // 71: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	131, // 72: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	131, // 73: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	131, // 74: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	131, // 75: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	131, // 76: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	130, // 77: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	195, // 78: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	195, // 79: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	195, // 80: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	195, // 81: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	135, // 82: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	195, // 83: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	195, // 84: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	142, // 85: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	196, // 86: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	195, // 87: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	195, // 88: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	195, // 89: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	152, // 90: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	158, // 91: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	196, // 92: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	195, // 93: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	195, // 94: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	196, // 95: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	165, // 96: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	195, // 97: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	166, // 98: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	166, // 99: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	166, // 100: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	166, // 101: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	166, // 102: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	195, // 103: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	12,  // 104: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	173, // 105: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	176, // 106: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	195, // 107: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	179, // 108: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	195, // 109: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	179, // 110: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	182, // 111: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	195, // 112: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	182, // 113: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	196, // 114: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 115: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 116: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 117: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 118: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 119: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 120: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 121: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 122: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 123: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 124: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 125: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 126: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 127: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 128: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 129: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 130: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 131: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 132: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 133: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 134: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 135: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 136: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 137: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 138: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	74,  // 139: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	78,  // 140: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	82,  // 141: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	79,  // 142: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	83,  // 143: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	84,  // 144: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	86,  // 145: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	75,  // 146: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	76,  // 147: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	77,  // 148: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 149: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 150: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	89,  // 151: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	91,  // 152: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	93,  // 153: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	94,  // 154: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	96,  // 155: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	97,  // 156: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	99,  // 157: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	100, // 158: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	102, // 159: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	103, // 160: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	104, // 161: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	107, // 162: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	111, // 163: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	113, // 164: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	115, // 165: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	116, // 166: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	118, // 167: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	121, // 168: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	122, // 169: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	124, // 170: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	126, // 171: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	127, // 172: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	128, // 173: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	129, // 174: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	134, // 175: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	132, // 176: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	136, // 177: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	137, // 178: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	139, // 179: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	140, // 180: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	143, // 181: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	144, // 182: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	146, // 183: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	150, // 184: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	147, // 185: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	148, // 186: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	153, // 187: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	155, // 188: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	156, // 189: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	157, // 190: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	159, // 191: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	161, // 192: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	163, // 193: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	167, // 194: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	169, // 195: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	171, // 196: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	174, // 197: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	177, // 198: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	180, // 199: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 200: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 201: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 202: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 203: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	183, // 204: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	185, // 205: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 206: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 207: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 208: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 209: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 210: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 211: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 212: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 213: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 214: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 215: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 216: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 217: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 218: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 219: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 220: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 221: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 222: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 223: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 224: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 225: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 226: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 227: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 228: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 229: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 230: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	81,  // 231: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 232: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	80,  // 233: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 234: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	85,  // 235: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	87,  // 236: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 237: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 238: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 239: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 240: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 241: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	90,  // 242: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	92,  // 243: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	90,  // 244: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	95,  // 245: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	88,  // 246: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	98,  // 247: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	88,  // 248: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	101, // 249: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 250: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	152, // 251: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	105, // 252: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	108, // 253: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	112, // 254: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	114, // 255: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	88,  // 256: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	117, // 257: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	119, // 258: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	120, // 259: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	123, // 260: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	125, // 261: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	120, // 262: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	120, // 263: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	120, // 264: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	120, // 265: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	130, // 266: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	133, // 267: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	135, // 268: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	138, // 269: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	120, // 270: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	141, // 271: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	142, // 272: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	145, // 273: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	142, // 274: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	151, // 275: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	142, // 276: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	149, // 277: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	154, // 278: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	152, // 279: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	152, // 280: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	158, // 281: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	160, // 282: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	162, // 283: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	164, // 284: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	168, // 285: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	170, // 286: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	172, // 287: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	175, // 288: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	178, // 289: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	181, // 290: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 291: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 292: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 293: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	152, // 294: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	184, // 295: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	186, // 296: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	206, // [206:297] is the sub-list for method output_type
-	115, // [115:206] is the sub-list for method input_type
-	115, // [115:115] is the sub-list for extension type_name
-	115, // [115:115] is the sub-list for extension extendee
-	0,   // [0:115] is the sub-list for field type_name
+	165, // 9: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
+	247, // 10: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	246, // 11: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	246, // 12: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	19,  // 13: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
+	247, // 14: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	246, // 15: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	20,  // 16: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
+	25,  // 17: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
+	247, // 18: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	30,  // 19: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
+	247, // 20: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	246, // 21: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	37,  // 22: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
+	52,  // 23: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
+	48,  // 24: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
+	246, // 25: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	246, // 26: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	247, // 27: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	246, // 28: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	246, // 29: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	56,  // 30: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
+	246, // 31: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	246, // 32: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	246, // 33: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	246, // 34: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	246, // 35: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	65,  // 36: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
+	67,  // 37: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
+	66,  // 38: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
+	247, // 39: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	247, // 40: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	246, // 41: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	237, // 42: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	136, // 43: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	246, // 44: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	69,  // 45: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
+	164, // 46: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	246, // 47: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	69,  // 48: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	69,  // 49: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	238, // 50: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	136, // 51: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	68,  // 52: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	68,  // 53: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	246, // 54: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	246, // 55: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	239, // 56: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	240, // 57: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	94,  // 58: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	95,  // 59: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	94,  // 60: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	94,  // 61: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	94,  // 62: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	94,  // 63: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	241, // 64: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	112, // 65: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	116, // 66: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	115, // 67: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	242, // 68: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	246, // 69: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	243, // 70: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	126, // 71: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	244, // 72: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	137, // 73: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	137, // 74: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	137, // 75: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	137, // 76: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	137, // 77: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	137, // 78: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	136, // 79: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	246, // 80: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	246, // 81: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	246, // 82: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	246, // 83: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	141, // 84: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	246, // 85: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	246, // 86: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	148, // 87: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	247, // 88: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	246, // 89: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	246, // 90: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	246, // 91: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	167, // 92: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	158, // 93: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	246, // 94: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	246, // 95: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	246, // 96: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	247, // 97: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	164, // 98: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	246, // 99: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	246, // 100: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	9,   // 101: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	158, // 102: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	163, // 103: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	163, // 104: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	163, // 105: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	165, // 106: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	164, // 107: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	166, // 108: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	246, // 109: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	185, // 110: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	247, // 111: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	246, // 112: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	246, // 113: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	247, // 114: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	192, // 115: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	246, // 116: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	193, // 117: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	193, // 118: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	193, // 119: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	193, // 120: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	193, // 121: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	246, // 122: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	12,  // 123: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	200, // 124: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	203, // 125: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	246, // 126: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	247, // 127: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	246, // 128: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	247, // 129: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	204, // 130: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	247, // 131: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	204, // 132: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	247, // 133: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	218, // 134: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	219, // 135: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	245, // 136: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	247, // 137: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	246, // 138: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	219, // 139: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 140: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	226, // 141: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	246, // 142: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	229, // 143: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	246, // 144: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	229, // 145: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	232, // 146: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	246, // 147: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	232, // 148: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	247, // 149: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 150: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 151: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 152: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 153: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 154: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 155: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 156: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 157: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 158: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 159: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 160: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 161: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 162: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 163: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 164: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 165: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 166: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 167: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 168: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 169: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 170: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 171: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 172: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 173: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 174: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 175: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 176: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 177: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 178: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 179: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 180: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 181: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 182: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 183: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 184: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 185: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 186: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 187: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 188: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 189: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 190: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 191: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 192: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 193: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 194: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 195: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 196: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 197: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 198: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 199: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 200: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 201: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 202: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 203: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 204: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 205: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 206: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 207: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 208: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 209: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 210: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 211: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 212: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 213: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 214: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 215: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 216: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 217: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 218: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 219: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 220: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 221: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 222: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 223: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 224: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 225: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 226: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 227: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	169, // 228: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	170, // 229: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	172, // 230: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	174, // 231: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	175, // 232: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	177, // 233: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	178, // 234: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	179, // 235: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	181, // 236: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	182, // 237: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	183, // 238: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	184, // 239: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	186, // 240: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	188, // 241: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	205, // 242: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	206, // 243: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	208, // 244: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	209, // 245: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	210, // 246: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	211, // 247: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	212, // 248: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	214, // 249: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	216, // 250: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	220, // 251: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	222, // 252: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	224, // 253: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	190, // 254: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	194, // 255: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	196, // 256: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	198, // 257: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	201, // 258: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	227, // 259: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	230, // 260: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 261: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 262: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 263: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 264: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	233, // 265: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	235, // 266: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 267: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 268: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 269: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 270: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 271: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 272: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 273: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 274: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 275: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 276: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 277: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 278: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 279: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 280: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 281: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 282: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 283: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 284: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 285: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 286: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 287: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 288: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 289: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 290: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 291: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 292: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 293: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 294: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 295: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 296: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 297: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 298: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 299: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 300: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 301: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 302: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 303: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 304: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 305: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 306: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 307: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 308: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 309: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 310: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 311: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 312: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 313: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 314: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 315: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 316: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 317: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 318: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 319: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 320: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 321: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 322: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 323: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 324: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 325: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 326: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 327: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 328: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 329: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 330: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 331: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 332: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 333: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 334: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 335: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 336: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 337: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 338: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 339: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 340: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 341: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 342: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 343: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 344: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 345: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	171, // 346: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	173, // 347: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 348: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	176, // 349: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 350: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 351: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	180, // 352: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 353: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 354: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 355: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	185, // 356: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	187, // 357: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	189, // 358: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	204, // 359: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	207, // 360: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	204, // 361: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	204, // 362: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	204, // 363: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	204, // 364: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	213, // 365: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	215, // 366: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	217, // 367: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	221, // 368: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	223, // 369: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	225, // 370: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	191, // 371: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	195, // 372: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	197, // 373: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	199, // 374: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	202, // 375: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	228, // 376: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	231, // 377: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 378: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 379: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 380: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 381: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	234, // 382: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	236, // 383: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	267, // [267:384] is the sub-list for method output_type
+	150, // [150:267] is the sub-list for method input_type
+	150, // [150:150] is the sub-list for extension type_name
+	150, // [150:150] is the sub-list for extension extendee
+	0,   // [0:150] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -13725,19 +17446,19 @@ func file_atoll_proto_init() {
 	}
 	file_atoll_proto_msgTypes[26].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[68].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[96].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[120].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[146].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[172].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[102].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[126].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[152].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[199].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   195,
+			NumMessages:   246,
 			NumExtensions: 0,
-			NumServices:   12,
+			NumServices:   14,
 		},
 		GoTypes:           file_atoll_proto_goTypes,
 		DependencyIndexes: file_atoll_proto_depIdxs,
