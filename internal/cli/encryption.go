@@ -58,7 +58,7 @@ key, nobody can read the data.`,
 func writeKeyFile(path, line string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, os.ErrExist) {
-		return fmt.Errorf("key file %s: %w", path, atoll.ErrExist)
+		return api.WithHint(fmt.Errorf("key file %s: %w", path, atoll.ErrExist), "a key is never overwritten: data may depend on it")
 	}
 	if err != nil {
 		return fmt.Errorf("%v: %w", err, atoll.ErrInvalid)

@@ -2,9 +2,7 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -105,25 +103,6 @@ somewhere else: without the key, nobody can restore anything.`,
 			return nil
 		},
 	}
-}
-
-// writeKeyFile durably creates a file that only its owner can read.
-func writeKeyFile(path, text string) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if errors.Is(err, fs.ErrExist) {
-		return api.WithHint(fmt.Errorf("%s: %w", path, atoll.ErrExist), "a key is never overwritten: copies may depend on it")
-	}
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(text)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return errors.Join(err, os.Remove(path))
-	}
-	if dir, err := os.Open(filepath.Dir(path)); err == nil {
-		_ = errors.Join(dir.Sync(), dir.Close()) // not every system can sync a directory
-	}
-	return nil
 }
 
 func (a *App) remoteAdd() *cobra.Command {
