@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/status"
@@ -22,8 +23,9 @@ type controller struct {
 	spec.UnimplementedGroupControllerServer
 	spec.UnimplementedSnapshotMetadataServer
 
-	cluster *driver.Cluster
-	api     *api.Client
+	cluster   *driver.Cluster
+	api       *api.Client
+	lostAfter time.Duration
 	// A call first takes the name of what it creates or deletes, without waiting, and then
 	// all the volumes that it needs at once.
 	volumeNames, snapshotNames, volumes driver.Locks

@@ -96,8 +96,8 @@ func (c *controller) findOrCreate(ctx context.Context, want claim) (*atollv1.Ent
 	medium, err := lookUp()
 	switch {
 	case errors.Is(err, atoll.ErrNotExist):
-	case err != nil:
-		return nil, err
+	case err != nil: // an earlier call may have created it
+		return nil, retryable(err)
 	case medium.Properties[driver.DeletedProperty] == "":
 		return medium, nil
 	default: // an unfinished deletion holds the name

@@ -1,8 +1,12 @@
 package csi
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"strings"
+	"time"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 
@@ -10,6 +14,13 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/csi/driver"
+)
+
+const (
+	// trashSource marks what the driver has moved to the trash.
+	trashSource = "csi"
+	// defaultLostAfter is the default of Options.LostAfter.
+	defaultLostAfter = 20 * time.Second
 )
 
 func (c *controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeRequest) (*spec.DeleteVolumeResponse, error) {
@@ -21,7 +32,7 @@ func (c *controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeReque
 		return nil, err
 	}
 	defer unlock()
-	medium, err := c.cluster.FindAny(ctx, r.VolumeId)
+	medium, err := c.findToDelete(ctx, r.VolumeId)
 	if err != nil {
 		return &spec.DeleteVolumeResponse{}, unlessAbsent(err)
 	}
@@ -31,23 +42,69 @@ func (c *controller) DeleteVolume(ctx context.Context, r *spec.DeleteVolumeReque
 	return &spec.DeleteVolumeResponse{}, c.deleteAllButSnapshots(ctx, medium)
 }
 
-// fenceLostNodes removes the attachments that nodes have left behind. It returns ErrBusy if one is connected.
-func (c *controller) fenceLostNodes(ctx context.Context, medium *atollv1.Entry) error {
-	volume, err := driver.Call(ctx, c.api.Volumes.GetVolume, &atollv1.GetVolumeRequest{Name: medium.Path})
-	if err != nil {
-		return err
+// findToDelete is FindAny, but first finishes a deletion that has left the medium in the trash.
+func (c *controller) findToDelete(ctx context.Context, id string) (*atollv1.Entry, error) {
+	medium, absent := c.cluster.FindAny(ctx, id)
+	if !errors.Is(absent, atoll.ErrNotExist) || !driver.IsVolumeID(id) {
+		return medium, absent
 	}
-	for _, a := range volume.Attachments {
-		if a.Connected {
-			return fmt.Errorf("volume %q is in use on %s: %w", medium.Path, a.Host, atoll.ErrBusy)
+	request := &atollv1.ListTrashRequest{Limit: 1}
+	if parsed, _ := atoll.ParseMediumID(id); parsed > 1 {
+		request.After = (parsed - 1).String()
+	}
+	trash, err := driver.Call(ctx, c.api.Trash.ListTrash, request)
+	for _, e := range trash.GetEntries() {
+		if e.Id == id && e.Source == trashSource && strings.HasPrefix(e.Path, c.path("")) {
+			err = c.purge(ctx, id)
 		}
 	}
+	return nil, cmp.Or(err, absent)
+}
+
+// fenceLostNodes removes attachments that stay disconnected from one primary for c.lostAfter: just
+// after a failover, a live node is not connected either. It returns ErrBusy if one is connected.
+func (c *controller) fenceLostNodes(ctx context.Context, medium *atollv1.Entry) error {
+	var epoch uint64
+	var since time.Time
+	for {
+		// With Open, only the primary answers, and only it knows the connections.
+		volume, err := driver.Call(ctx, c.api.Volumes.GetVolume, &atollv1.GetVolumeRequest{Name: medium.Path, Open: true})
+		if err != nil {
+			return err
+		}
+		if volume.Id != medium.Id {
+			return errRenamed(medium)
+		}
+		for _, a := range volume.Attachments {
+			if a.Connected {
+				return fmt.Errorf("volume %q is in use on %s: %w", medium.Path, a.Host, atoll.ErrBusy)
+			}
+		}
+		if since.IsZero() || volume.Epoch != epoch {
+			epoch, since = volume.Epoch, time.Now()
+		}
+		if len(volume.Attachments) == 0 || time.Since(since) >= c.lostAfter {
+			return c.fence(ctx, volume)
+		}
+		select {
+		case <-time.After(250 * time.Millisecond):
+		case <-ctx.Done():
+			return fmt.Errorf("wait %v for %s to reconnect to volume %q: %w", c.lostAfter, volume.Attachments[0].Host, medium.Path, ctx.Err())
+		}
+	}
+}
+
+func (c *controller) fence(ctx context.Context, volume *atollv1.Volume) error {
 	for _, a := range volume.Attachments {
-		if _, err := driver.Call(ctx, c.api.Volumes.FenceVolume, &atollv1.FenceVolumeRequest{Name: medium.Path, Id: a.Id}); err != nil {
+		if _, err := driver.Call(ctx, c.api.Volumes.FenceVolume, &atollv1.FenceVolumeRequest{Name: volume.Name, Id: a.Id}); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func errRenamed(medium *atollv1.Entry) error {
+	return fmt.Errorf("%q is no longer the name of volume %s: %w", medium.Path, medium.Id, atoll.ErrConflict)
 }
 
 // deleteAllButSnapshots deletes a claim's medium or, if it has snapshots, the data that these do not hold.
@@ -112,8 +169,21 @@ func (c *controller) hide(ctx context.Context, medium *atollv1.Entry) (string, e
 	return hidden, err
 }
 
-// deleteMedium bypasses the trash, because Kubernetes has its own way to keep data: the reclaim policy.
+// deleteMedium leaves nothing in the trash, because Kubernetes has its own way to keep data: the
+// reclaim policy. Only the step that can be undone goes by name.
 func (c *controller) deleteMedium(ctx context.Context, medium *atollv1.Entry) error {
-	_, err := driver.Call(ctx, c.api.Volumes.DeleteVolume, &atollv1.DeleteVolumeRequest{Name: medium.Path, Now: true})
-	return err
+	trashed, err := driver.Call(ctx, c.api.Trash.MoveToTrash, &atollv1.MoveToTrashRequest{Name: medium.Path, Source: trashSource})
+	if err != nil {
+		return err
+	}
+	if trashed.Id != medium.Id {
+		_, err := driver.Call(ctx, c.api.Trash.RestoreTrash, &atollv1.RestoreTrashRequest{Id: trashed.Id})
+		return errors.Join(errRenamed(medium), err)
+	}
+	return c.purge(ctx, medium.Id)
+}
+
+func (c *controller) purge(ctx context.Context, id string) error {
+	_, err := driver.Call(ctx, c.api.Trash.PurgeTrash, &atollv1.PurgeTrashRequest{Id: id})
+	return unlessAbsent(err)
 }

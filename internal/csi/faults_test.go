@@ -18,6 +18,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/attach"
+	"github.com/atollstore/atoll/internal/csi/driver"
 	"github.com/atollstore/atoll/internal/files"
 )
 
@@ -80,6 +84,59 @@ func TestCallsSurviveBeingCutShort(t *testing.T) {
 		cutAndRepeat(c, f.DeleteSnapshot, &spec.DeleteSnapshotRequest{SnapshotId: snapshot})
 		f.checkEmpty()
 	}
+}
+
+// before runs fn once, before the driver's call of that name is passed on for the nth time.
+func (f *fixture) before(procedure string, n int64, fn func()) {
+	var calls atomic.Int64
+	f.intercept.Store(new(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		if path.Base(r.URL.Path) == procedure && calls.Add(1) == n {
+			fn()
+		}
+		next.ServeHTTP(w, r)
+	}))
+}
+
+// A node that is not connected, as after a failover, has time to come back.
+func TestDeleteWaitsForDisconnectedNode(t *testing.T) {
+	f := newFixture(t)
+	f.lostAfter = time.Hour
+	f.start(patience)
+	id := f.create(blockClaim("pvc", mib))
+	volume := f.medium(id)
+	call(t, root.Volumes.AttachVolume, &atollv1.AttachVolumeRequest{Name: volume.Name, Id: atoll.UUID{1}.String(), Host: "node1"})
+	devices := make(chan *attach.Volume, 1)
+	f.before("GetVolume", 2, func() {
+		device, err := attach.Open(f.ctx, attach.Options{API: root, Volume: volume, Host: "node1", Force: true, Timeout: patience})
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		devices <- device
+	})
+	refused(f.DeleteVolume(f.ctx, &spec.DeleteVolumeRequest{VolumeId: id}))(t, codes.FailedPrecondition, "in use on node1")
+	if !t.Failed() {
+		f.check((<-devices).Close())
+	}
+}
+
+func TestDeleteSparesNewOwnerOfName(t *testing.T) {
+	f := newFixture(t)
+	id, other := f.create(blockClaim("pvc", mib)), f.create(blockClaim("other", mib))
+	f.before("MoveToTrash", 1, func() {
+		for _, r := range []*atollv1.RenameRequest{{From: f.user + "/pvc", To: f.user + "/renamed"}, {From: f.user + "/other", To: f.user + "/pvc"}} {
+			if _, err := driver.Call(f.ctx, root.Names.Rename, r); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	refused(f.DeleteVolume(f.ctx, &spec.DeleteVolumeRequest{VolumeId: id}))(t, codes.Aborted, "no longer the name")
+	f.delete(id)
+	equal(t, "the other volume", f.medium(other).Name, f.user+"/pvc")
+
+	call(t, root.Trash.MoveToTrash, &atollv1.MoveToTrashRequest{Name: f.user + "/pvc"})
+	f.delete(other)
+	equal(t, "what an administrator has put into the trash", len(call(t, f.cluster.API.Trash.ListTrash, &atollv1.ListTrashRequest{}).Entries), 1)
 }
 
 // A call that the cluster does not answer makes others on its volume ABORTED, ends at its deadline, and frees the volume.

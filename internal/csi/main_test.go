@@ -60,16 +60,17 @@ type fixture struct {
 	spec.ControllerClient
 	spec.GroupControllerClient
 	spec.SnapshotMetadataClient
-	t       *testing.T
-	ctx     context.Context
-	user    string // and its directory
-	cluster *driver.Cluster
+	t         *testing.T
+	ctx       context.Context
+	user      string // and its directory
+	cluster   *driver.Cluster
+	lostAfter time.Duration
 	// intercept, if set, gets the driver's requests, and passes them to next if it likes.
 	intercept atomic.Pointer[func(w http.ResponseWriter, r *http.Request, next http.Handler)]
 }
 
 func newFixture(t *testing.T) *fixture {
-	f := &fixture{t: t, ctx: t.Context(), user: fmt.Sprint("kubernetes", fixtures.Add(1))}
+	f := &fixture{t: t, ctx: t.Context(), user: fmt.Sprint("kubernetes", fixtures.Add(1)), lostAfter: time.Nanosecond}
 	call(t, root.Users.CreateUser, &atollv1.CreateUserRequest{Name: f.user, Password: "secret", Directory: f.user})
 	next := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: strings.TrimPrefix(serverAddress, "http://")})
 	next.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
@@ -90,7 +91,7 @@ func newFixture(t *testing.T) *fixture {
 
 // start directs the fixture's calls to a new driver.
 func (f *fixture) start(timeout time.Duration) {
-	_, conn := startDriver(f.t, Options{Cluster: f.cluster, Controller: true, CallTimeout: timeout})
+	_, conn := startDriver(f.t, Options{Cluster: f.cluster, Controller: true, CallTimeout: timeout, LostAfter: f.lostAfter})
 	f.ControllerClient, f.GroupControllerClient, f.SnapshotMetadataClient = spec.NewControllerClient(conn), spec.NewGroupControllerClient(conn), spec.NewSnapshotMetadataClient(conn)
 }
 

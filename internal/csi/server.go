@@ -1,6 +1,7 @@
 package csi
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -36,9 +37,11 @@ type Options struct {
 	RegistrationDir string
 	// KubeletEndpoint is Endpoint as kubelet sees it; empty if it is the same.
 	KubeletEndpoint string
-	CallTimeout     time.Duration
-	Version         string
-	Log             *slog.Logger
+	// LostAfter is how long DeleteVolume waits for a disconnected node before it fences it; 0 is 20 s.
+	LostAfter   time.Duration
+	CallTimeout time.Duration
+	Version     string
+	Log         *slog.Logger
 }
 
 // Server is a running driver.
@@ -53,7 +56,7 @@ func Start(o Options) (*Server, error) {
 	services := grpc.NewServer(grpc.UnaryInterceptor(calls.unary), grpc.StreamInterceptor(calls.stream), grpc.WaitForHandlers(true))
 	spec.RegisterIdentityServer(services, &identity{version: o.Version})
 	if o.Controller {
-		c := &controller{cluster: o.Cluster, api: o.Cluster.API}
+		c := &controller{cluster: o.Cluster, api: o.Cluster.API, lostAfter: cmp.Or(o.LostAfter, defaultLostAfter)}
 		spec.RegisterControllerServer(services, c)
 		spec.RegisterGroupControllerServer(services, c)
 		spec.RegisterSnapshotMetadataServer(services, c)

@@ -146,13 +146,13 @@ func (c *controller) createSnapshots(ctx context.Context, role, requestName stri
 	}
 	defer unlockVolumes()
 	indexed, err := c.indexed(ctx, name)
-	if err != nil {
-		return nil, err
+	if err != nil { // an earlier call may have taken them
+		return nil, retryable(err)
 	}
 	found, err := c.snapshotsNamed(ctx, name, indexed)
 	switch {
 	case err != nil:
-		return nil, err
+		return nil, retryable(err)
 	case len(found) > 0 && (found[0].role() != role || !slices.Equal(indexed, volumes)):
 		return nil, status.Errorf(codes.AlreadyExists, "snapshot %q exists, of other volumes", requestName)
 	case len(found) == len(volumes):
@@ -264,7 +264,7 @@ func (c *controller) deleteSnapshots(ctx context.Context, name string, volumes [
 		}
 	}
 	for _, volume := range volumes {
-		medium, err := c.cluster.FindAny(ctx, volume)
+		medium, err := c.findToDelete(ctx, volume)
 		if err == nil && medium.Properties[driver.DeletedProperty] != "" {
 			err = c.deleteAllButSnapshots(ctx, medium)
 		}
