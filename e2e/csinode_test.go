@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -51,6 +50,7 @@ func TestCSINode(t *testing.T) {
 	t.Run("PublishNeedsThisVolumeStaged", n.publishNeedsThisVolumeStaged)
 	t.Run("LostNodeIsFenced", n.lostNodeIsFenced)
 	t.Run("DeadMountsAreRemoved", n.deadMountsAreRemoved)
+	t.Run("FailedFileSystemIsMountedAnew", n.failedFileSystemIsMountedAnew)
 	t.Run("StuckStageIsEnded", n.stuckStageIsEnded)
 	t.Run("StatisticsDoNotPileUp", n.statisticsDoNotPileUp)
 	t.Run("XFSCloneMountsBesideOrigin", n.xfsCloneMountsBesideOrigin)
@@ -85,23 +85,34 @@ func wantText(t *testing.T, path, want string) {
 
 func (n twoNodes) restartsDisturbNoPod(t *testing.T) {
 	claims := []*claim{n.a.claim(t, "kept-ext4", "ext4", 16, ""), n.a.claim(t, "kept-block", "block", 16, ""), n.a.claim(t, "kept-fs", "shared", 16, "")}
-	var open []*os.File
-	for _, path := range []string{claims[0].use() + "/f", claims[1].use(), claims[2].use() + "/f"} {
-		f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o644)
-		must(t, err)
-		defer f.Close()
-		open = append(open, f)
-	}
+	paths := []string{claims[0].use() + "/f", claims[1].use(), claims[2].use() + "/f"}
+	// Not this process: its children close its open files when they start, which waits for a paused mount.
+	const script = `exec 3<>"$0" 4<>"$1" 5<>"$2"
+while read -r text; do for fd in 3 4 5; do printf %s "$text" >&$fd; done; sync "$0" "$1" "$2"; echo; done`
+	pod := exec.Command("sh", append([]string{"-ec", script}, paths...)...)
+	pod.Stderr = os.Stderr
+	input, inErr := pod.StdinPipe()
+	output, outErr := pod.StdoutPipe()
+	must(t, errors.Join(inErr, outErr, pod.Start()))
+	defer input.Close()
 	var all string
-	write := func(text string) {
+	begin := func(text string) {
 		all += text
-		for _, f := range open {
-			_, err := f.WriteString(text)
-			must(t, errors.Join(err, f.Sync()))
+		_, err := fmt.Fprintln(input, text)
+		must(t, err)
+	}
+	finish := func() {
+		if _, err := output.Read(make([]byte, 1)); err != nil {
+			t.Fatalf("the pod has failed to write %q", all)
 		}
 	}
+	write := func(text string) {
+		begin(text)
+		finish()
+	}
+	write("first,")
 	n.a.kill(t)
-	write("without a plugin, ")
+	write("without a plugin,")
 
 	n.a.program = n.a.dir + "/upgraded" // another file with other contents
 	run(t, "sh", "-ec", `cp "$0" "$1"; echo >>"$1"`, atollPath, n.a.program)
@@ -113,19 +124,18 @@ func (n twoNodes) restartsDisturbNoPod(t *testing.T) {
 			t.Errorf("the new plugin has replaced the helper of %s", c.name)
 		}
 	}
-	write("after an upgrade, ")
+	write("after an upgrade,")
 
 	n.server.stop()
-	var writer sync.WaitGroup
-	writer.Go(func() { write("during a server's restart") })
+	begin("during a server's restart")
 	n.server.start()
-	writer.Wait()
+	finish()
+	must(t, errors.Join(input.Close(), pod.Wait()))
 	claims[0].snapshot("after-upgrade") // the new plugin freezes what the old one staged
 	for i, c := range claims {
-		must(t, open[i].Close())
 		c.remove()
 		c.use()
-		wantText(t, open[i].Name(), all)
+		wantText(t, paths[i], all)
 	}
 }
 
@@ -222,6 +232,18 @@ func (n twoNodes) deadMountsAreRemoved(t *testing.T) {
 		c.remove()
 		must(t, errors.Join(c.unpublish(c.target("a")), c.unstage()))
 	}
+}
+
+func (n twoNodes) failedFileSystemIsMountedAnew(t *testing.T) {
+	c := n.a.claim(t, "failed", "xfs", 320, "")
+	must(t, put(c.use()+"/f", "synced"))
+	root, err := unix.Open(c.target("a"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	must(t, err)
+	const shutDown, withoutFlush = 0x8004587d, 2 // XFS_IOC_GOINGDOWN, as after an I/O error
+	must(t, errors.Join(unix.IoctlSetPointerInt(root, shutDown, withoutFlush), unix.Close(root)))
+	wantCode(t, c.publish("b", false), codes.FailedPrecondition, "no working mount")
+	must(t, errors.Join(c.unpublish(c.target("a")), c.publish("b", false)))
+	wantText(t, c.target("b")+"/f", "synced")
 }
 
 // A stage hangs in the kernel, in the middle of the first format.

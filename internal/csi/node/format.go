@@ -39,17 +39,17 @@ func (s *Service) prepare(ctx context.Context, v *volume) (fsType string, err er
 	if err != nil {
 		return "", err
 	}
-	unfinished := described.Properties[formattingProperty] != "" && described.Properties[formattedProperty] == ""
-	if v.Access.Block {
-		if unfinished { // from now on its data is the pod's
+	formatted := described.Properties[formattedProperty] != ""
+	if !v.Access.Block {
+		if fsType, err = s.inspect(ctx, v, described, described.Properties[formattingProperty] != "" && !formatted); err != nil {
+			return "", err
+		}
+	}
+	if v.Access.Block || fsType != "" {
+		if !formatted { // from now on its data is the pods'
 			err = s.mark(ctx, v, formattedProperty)
 		}
-		return "", err
-	}
-	if !unfinished {
-		if fsType, err = s.inspect(ctx, v, described); err != nil || fsType != "" {
-			return fsType, err
-		}
+		return fsType, err
 	}
 	if v.Access.ReadOnly {
 		return "", fmt.Errorf("it has no file system, and is to be read-only: %w", atoll.ErrReadOnly)
@@ -58,14 +58,20 @@ func (s *Service) prepare(ctx context.Context, v *volume) (fsType string, err er
 	return fsType, s.format(ctx, v, fsType)
 }
 
-// inspect returns the type of a volume's file system, or "" if it holds only zeros. Any other
-// content is an error.
-func (s *Service) inspect(ctx context.Context, v *volume, described *atollv1.Volume) (fsType string, err error) {
+// inspect returns the type of a volume's file system, or "" if it may be formatted. Any other
+// content is an error. A whole file system is kept even after an unfinished format, since somebody
+// else may have made it: mkfs.ext4 writes its superblock last, and mkfs.xfs clears a flag in it.
+func (s *Service) inspect(ctx context.Context, v *volume, described *atollv1.Volume, unfinished bool) (fsType string, err error) {
 	head, err := readHead(v.Device)
 	if err != nil {
 		return "", err
 	}
-	if fsType = identify(head); fsType != "" {
+	const xfsInProgress = 126 // the offset of sb_inprogress
+	fsType = identify(head)
+	if unfinished && (fsType == "" || fsType == driver.XFS && head[xfsInProgress] != 0) {
+		return "", nil
+	}
+	if fsType != "" {
 		if want := v.Access.FSType; want != "" && want != fsType {
 			return "", fmt.Errorf("it holds %s, not %s: %w", fsType, want, atoll.ErrUnsupported)
 		}

@@ -27,19 +27,25 @@ func (s *Service) serveFreezes(v *volume) {
 		return
 	}
 	ctx, cancel := context.WithCancel(s.life)
-	s.freezers[v.ID] = cancel
-	id := v.ID
+	id, ended := v.ID, make(chan struct{})
+	s.freezers[id] = func() {
+		cancel()
+		<-ended
+	}
 	s.wg.Go(func() {
+		defer close(ended)
 		s.o.Cluster.ServeFreezes(ctx, id, s.o.NodeID, s.o.Log, func(ctx context.Context) (func(), error) { return s.freeze(ctx, id) })
 	})
 }
 
+// stopFreezes returns when no freeze has the volume open.
 func (s *Service) stopFreezes(id string) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if cancel := s.freezers[id]; cancel != nil {
-		cancel()
-		delete(s.freezers, id)
+	stop := s.freezers[id]
+	delete(s.freezers, id)
+	s.mu.Unlock()
+	if stop != nil {
+		stop()
 	}
 }
 

@@ -86,32 +86,6 @@ func deviceSize(device string) (int64, error) {
 	return sectors * 512, err
 }
 
-// mountAndGrow mounts the device at the staging path, and makes its file system fill it. A volume
-// that was restored into a larger claim gets no NodeExpandVolume.
-func (v *volume) mountAndGrow(ctx context.Context, fsType string) error {
-	flags, options := parseFlags(v.Access.Flags)
-	if fsType == driver.XFS {
-		options = append(options, "nouuid") // a clone has its origin's
-	}
-	offline := fsType == driver.Ext4 && !mayResizeMountedExt4()
-	if v.Access.ReadOnly {
-		flags |= unix.MS_RDONLY
-	} else if offline {
-		if err := v.growUnmountedExt4(ctx); err != nil {
-			return err
-		}
-	}
-	if err := unix.Mount(v.Device, v.Staging, fsType, flags, strings.Join(options, ",")); errors.Is(err, unix.EINVAL) {
-		return fmt.Errorf("mount %s with the options %q: one is wrong, or the file system is damaged; the node's kernel log tells: %w", fsType, options, atoll.ErrInvalid)
-	} else if err != nil {
-		return fmt.Errorf("mount %s on %s: %w", fsType, v.Staging, err)
-	}
-	if v.Access.ReadOnly || offline {
-		return nil
-	}
-	return v.growMounted(ctx)
-}
-
 // mayResizeMountedExt4 reports whether this process has CAP_SYS_RESOURCE, which some sandboxes
 // withhold even from privileged containers.
 func mayResizeMountedExt4() bool {

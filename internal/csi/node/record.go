@@ -87,7 +87,7 @@ func (s *Service) load(id string) (*volume, error) {
 	return nil, fmt.Errorf("%s is damaged, or of a later release: %w", v.file(recordFile), atoll.ErrVersion)
 }
 
-// save replaces the record. It is not made durable, since no mount outlasts a power cut either.
+// save replaces the record. After a power cut an earlier one may be back, which is enough to stage again.
 func (v *volume) save() error {
 	v.Format = recordFormat
 	text, err := json.Marshal(v)
@@ -107,7 +107,7 @@ func replaceFile(path string, content io.Reader, mode os.FileMode) error {
 		return err
 	}
 	_, err = io.Copy(f, content)
-	if err = errors.Join(err, f.Close()); err != nil {
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
 	return os.Rename(f.Name(), path)

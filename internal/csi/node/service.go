@@ -56,8 +56,8 @@ type Service struct {
 	wg    sync.WaitGroup
 
 	mu       sync.Mutex
-	probes   map[string]*probe             // that are running, by volume ID
-	freezers map[string]context.CancelFunc // by volume ID
+	probes   map[string]*probe // that are running, by volume ID
+	freezers map[string]func() // that end serveFreezes and wait for that, by volume ID
 }
 
 // New prepares the state directory, and takes over the volumes that an earlier plugin has staged.
@@ -72,7 +72,7 @@ func New(o Options) (*Service, error) {
 		return nil, fmt.Errorf("make the state directory: %w", err)
 	}
 	o.StateDir = filepath.Dir(canonical(filepath.Join(o.StateDir, "volumes")))
-	s := &Service{o: o, probes: map[string]*probe{}, freezers: map[string]context.CancelFunc{}}
+	s := &Service{o: o, probes: map[string]*probe{}, freezers: map[string]func(){}}
 	if err := s.checkHost(); err != nil {
 		return nil, err
 	}

@@ -72,13 +72,24 @@ func (s *Service) works(ctx context.Context, v *volume) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if v.Access.Block || v.isOn(mounts.at(v.Staging)) {
+	if m := mounts.at(v.Staging); v.Access.Block || v.isOn(m) && !v.hasShutDown(m) {
 		return true, nil
 	}
 	if targets := v.published(mounts); len(targets) > 0 {
-		return false, refuse("volume %s is not mounted at its staging path %s any more, but is in use at %s", v.ID, v.Staging, targets[0])
+		return false, refuse("volume %s has no working mount at its staging path %s any more, but is in use at %s", v.ID, v.Staging, targets[0])
 	}
 	return false, nil
+}
+
+// hasShutDown reports whether the volume's ext4 or XFS has stopped after an I/O error.
+func (v *volume) hasShutDown(m *mount) bool {
+	if m.fsType == driver.XFS {
+		var stat unix.Stat_t
+		return errors.Is(unix.Stat(m.dir, &stat), unix.EIO) // it reads nothing from the device
+	}
+	return m.fsType == driver.Ext4 && slices.ContainsFunc(m.superOptions, func(option string) bool {
+		return option == "shutdown" || option == "emergency_ro" || option == "ro" && !v.Access.ReadOnly
+	})
 }
 
 // restage removes what is left of old, which may be nil, and stages v. After a failure a record
@@ -124,11 +135,13 @@ func (s *Service) stage(ctx context.Context, v *volume) error {
 	if err := v.save(); err != nil {
 		return err
 	}
-	stageKind := s.stageVolume
+	var err error
 	if v.shared() {
-		stageKind = s.stageFileSystem
+		err = killingAtEnd(ctx, v, func() error { return s.stageFileSystem(ctx, v) })
+	} else {
+		err = s.stageVolume(ctx, v)
 	}
-	if err := killingAtEnd(ctx, v, func() error { return stageKind(ctx, v) }); err != nil {
+	if err != nil {
 		return fmt.Errorf("stage %s: %w", v.Name, err)
 	}
 	v.Ready = true
@@ -150,7 +163,56 @@ func killingAtEnd(ctx context.Context, v *volume, work func() error) error {
 	return err
 }
 
+// stageVolume also makes the file system fill the device, since a volume that was restored into a
+// larger claim gets no NodeExpandVolume. One that cannot grow is still mounted.
 func (s *Service) stageVolume(ctx context.Context, v *volume) error {
+	var fsType string
+	err := killingAtEnd(ctx, v, func() (err error) {
+		if err = s.attach(ctx, v); err == nil {
+			fsType, err = s.prepare(ctx, v)
+		}
+		return err
+	})
+	if err != nil || v.Access.Block {
+		return err
+	}
+	var notGrown error
+	offline := fsType == driver.Ext4 && !mayResizeMountedExt4()
+	if offline && !v.Access.ReadOnly {
+		notGrown = v.growUnmountedExt4(context.WithoutCancel(ctx)) // it has no journal, so it must not be cut short
+	}
+	err = killingAtEnd(ctx, v, func() error {
+		err := v.mount(fsType)
+		if err == nil && !offline && !v.Access.ReadOnly {
+			notGrown = v.growMounted(ctx)
+		}
+		return err
+	})
+	if notGrown != nil {
+		s.o.Log.Warn("file system not grown to its volume's size", "volume", v.ID, "name", v.Name, "err", notGrown)
+	}
+	return err
+}
+
+// mount mounts the device at the staging path.
+func (v *volume) mount(fsType string) error {
+	flags, options := parseFlags(v.Access.Flags)
+	if fsType == driver.XFS {
+		options = append(options, "nouuid") // a clone has its origin's
+	}
+	if v.Access.ReadOnly {
+		flags |= unix.MS_RDONLY
+	}
+	if err := unix.Mount(v.Device, v.Staging, fsType, flags, strings.Join(options, ",")); errors.Is(err, unix.EINVAL) {
+		return fmt.Errorf("mount %s with the options %q: one is wrong, or the file system is damaged; the node's kernel log tells: %w", fsType, options, atoll.ErrInvalid)
+	} else if err != nil {
+		return fmt.Errorf("mount %s on %s: %w", fsType, v.Staging, err)
+	}
+	return nil
+}
+
+// attach starts the helper of a volume, and records its device.
+func (s *Service) attach(ctx context.Context, v *volume) error {
 	if err := s.awaitOtherNodes(ctx, v); err != nil {
 		return err
 	}
@@ -170,14 +232,7 @@ func (s *Service) stageVolume(ctx context.Context, v *volume) error {
 		return fmt.Errorf("find %s; the plugin needs the host's /dev: %w", attached.Device, err)
 	}
 	v.Device, v.DeviceID, v.Attachment = attached.Device, stat.Rdev, attached.ID
-	if err := v.save(); err != nil {
-		return err
-	}
-	fsType, err := s.prepare(ctx, v)
-	if err != nil || v.Access.Block {
-		return err
-	}
-	return v.mountAndGrow(ctx, fsType)
+	return v.save()
 }
 
 func (s *Service) stageFileSystem(ctx context.Context, v *volume) error {

@@ -48,6 +48,7 @@ func (s *Service) release(ctx context.Context, v *volume) error {
 	ctx = context.WithoutCancel(ctx) // a caller's deadline must not cost pods their writes
 	if v.Ready && v.helperAlive() && !s.fenced(ctx, v) {
 		if err := s.flushAndUnmount(ctx, v); err != nil {
+			s.serveFreezes(v)
 			return err
 		}
 		v.Ready = false
@@ -60,10 +61,10 @@ func (s *Service) release(ctx context.Context, v *volume) error {
 			s.o.Log.Warn("helper does not end, and is killed", "volume", v.ID, "name", v.Name)
 		}
 	}
-	s.stopFreezes(v.ID)
 	if err := v.discard(ctx); err != nil {
 		return err
 	}
+	s.stopFreezes(v.ID)
 	if text, _ := os.ReadFile(v.file(logFile)); len(text) > 0 {
 		s.o.Log.Info("helper ended", "volume", v.ID, "name", v.Name, "log", string(text[max(0, len(text)-2000):]))
 	}
@@ -93,7 +94,7 @@ func (s *Service) flushAndUnmount(ctx context.Context, v *volume) error {
 		case mounted:
 			lost = errors.Join(syncFileSystem(v.Staging), syncDevice(v.Device))
 		}
-		if !mounted {
+		if s.stopFreezes(v.ID); !mounted {
 			return nil
 		}
 		v.thaw() // a frozen file system would keep its device
