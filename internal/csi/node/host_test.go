@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
@@ -91,7 +92,7 @@ func TestRecordOfFormat1(t *testing.T) {
 }
 
 func TestHelperErrorKeepsItsKind(t *testing.T) {
-	err := helperError("time=1 msg=paused\n"+`{"error":{"code":"busy","message":"volume is attached"}}`+"\n", nil)
+	err := helperError("time=1 msg=paused\n"+`{"error":{"code":"`+api.KindName(atoll.ErrBusy)+`","message":"volume is attached"}}`+"\n", nil)
 	if !errors.Is(err, atoll.ErrBusy) {
 		t.Errorf("got %v", err)
 	}
