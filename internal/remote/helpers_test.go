@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -49,7 +50,11 @@ type memory struct {
 	mu      sync.Mutex
 	objects map[string][]byte
 	stored  map[string]time.Time
+	behind  time.Duration // how much more its clock is behind
 }
+
+// ticks makes the stores' clocks advance where the test's stands still.
+var ticks atomic.Int64
 
 func newMemory() *memory {
 	return &memory{objects: map[string][]byte{}, stored: map[string]time.Time{}}
@@ -64,7 +69,7 @@ func (m *memory) clone() *memory {
 func (m *memory) set(name string, data []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.objects[name], m.stored[name] = bytes.Clone(data), time.Now().Add(-time.Minute)
+	m.objects[name], m.stored[name] = bytes.Clone(data), time.Now().Add(time.Duration(ticks.Add(2))-time.Minute-m.behind)
 }
 
 // age makes all objects older.

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -22,6 +23,8 @@ type directory struct {
 	root  string
 	limit *limiter
 	sync  func(*os.File) error // tests watch it
+
+	identity atomic.Pointer[fs.FileInfo] // of the root, once it was seen
 }
 
 func newDirectory(root string, rate int64) *directory {
@@ -34,6 +37,10 @@ func (d *directory) Put(ctx context.Context, name string, data []byte) error {
 	if err := checkName(name); err != nil {
 		return err
 	}
+	return fileError("write", name, d.whileMounted(name, func() error { return d.put(ctx, name, data) }))
+}
+
+func (d *directory) put(ctx context.Context, name string, data []byte) error {
 	temp := TempPrefix + rand.Text()
 	err := d.write(ctx, temp, data)
 	if err == nil {
@@ -41,13 +48,13 @@ func (d *directory) Put(ctx context.Context, name string, data []byte) error {
 	}
 	if err != nil {
 		_ = os.Remove(d.path(temp)) // if it stays, it is listed under TempPrefix
-		return fileError("write", name, err)
+		return err
 	}
 	// Whoever made a directory on the way may not have synced its parent yet.
 	for dir := name; dir != "."; {
 		dir = path.Dir(dir)
 		if err := d.syncDirectory(d.path(dir)); err != nil {
-			return fileError("write", name, err)
+			return err
 		}
 	}
 	return nil
@@ -83,6 +90,9 @@ func (d *directory) withParents(name string, create func() error) error {
 		if !errors.Is(err, fs.ErrNotExist) {
 			break
 		}
+		if err := d.checkMounted(name); err != nil {
+			return err
+		}
 		if err = os.Mkdir(d.root, 0o700); err == nil {
 			err = d.syncDirectory(filepath.Dir(d.root))
 		}
@@ -109,27 +119,38 @@ func (d *directory) syncDirectory(dir string) error {
 	return errors.Join(d.sync(f), f.Close())
 }
 
-func (d *directory) Get(ctx context.Context, name string, off int64, p []byte) (int, int64, error) {
+func (d *directory) Get(ctx context.Context, name string, off int64, p []byte) (n int, size int64, err error) {
 	if err := checkName(name); err != nil {
 		return 0, 0, err
 	}
-	f, err := os.Open(d.path(name))
-	if err != nil {
-		return 0, 0, fileError("read", name, err)
-	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return 0, 0, fileError("read", name, err)
-	}
-	n, err := f.ReadAt(p, off)
-	if err == nil || err == io.EOF {
+	err = d.whileMounted(name, func() (err error) {
+		n, size, err = d.get(name, off, p)
+		return err
+	})
+	if err == nil {
 		err = d.limit.wait(ctx, n)
 	}
 	if err != nil {
 		return 0, 0, fileError("read", name, err)
 	}
-	return n, info.Size(), nil
+	return n, size, nil
+}
+
+func (d *directory) get(name string, off int64, p []byte) (int, int64, error) {
+	f, err := os.Open(d.path(name))
+	if err != nil {
+		return 0, 0, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return 0, 0, err
+	}
+	n, err := f.ReadAt(p, off)
+	if err == io.EOF {
+		err = nil
+	}
+	return n, info.Size(), err
 }
 
 func (d *directory) List(ctx context.Context, prefix, after string, fn func(Object) bool) error {
@@ -139,10 +160,10 @@ func (d *directory) List(ctx context.Context, prefix, after string, fn func(Obje
 			return err
 		}
 	}
-	if _, err := d.walk(ctx, dir, prefix, after, fn); err != nil {
-		return fileError("list", prefix, err)
-	}
-	return nil
+	return fileError("list", prefix, d.whileMounted(dir, func() error {
+		_, err := d.walk(ctx, dir, prefix, after, fn)
+		return err
+	}))
 }
 
 // walk lists below dir, which is empty or ends in a slash, and reports whether fn wants more.
@@ -151,7 +172,10 @@ func (d *directory) walk(ctx context.Context, dir, prefix, after string, fn func
 		return false, err
 	}
 	entries, err := os.ReadDir(d.path(dir))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) {
+		err = d.checkMounted(dir)
+	}
+	if err != nil {
 		return false, err
 	}
 	var names []string
@@ -178,6 +202,9 @@ func (d *directory) walk(ctx context.Context, dir, prefix, after string, fn func
 		}
 		info, err := os.Stat(d.path(name))
 		if errors.Is(err, fs.ErrNotExist) {
+			if err := d.checkMounted(name + "/"); err != nil {
+				return false, err
+			}
 			continue
 		}
 		if err != nil || !fn(Object{Name: name, Size: info.Size(), Modified: info.ModTime()}) {
@@ -196,6 +223,10 @@ func (d *directory) Delete(ctx context.Context, name string) error {
 	if err := checkName(name); err != nil {
 		return err
 	}
+	return fileError("delete", name, d.whileMounted(name, func() error { return d.delete(ctx, name) }))
+}
+
+func (d *directory) delete(ctx context.Context, name string) error {
 	err := ctx.Err()
 	if err == nil {
 		err = os.Remove(d.path(name))
@@ -204,7 +235,7 @@ func (d *directory) Delete(ctx context.Context, name string) error {
 		err = d.syncDirectory(d.path(path.Dir(name)))
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fileError("delete", name, err)
+		return err
 	}
 	for dir := path.Dir(name); dir != "."; dir = path.Dir(dir) {
 		if syscall.Rmdir(d.path(dir)) != nil { // it is not empty
@@ -220,6 +251,10 @@ func (d *directory) Close() error { return nil }
 func fileError(op, name string, err error) error {
 	kind := atoll.ErrIO
 	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, errVanished):
+		kind = atoll.ErrUnavailable
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%s %s: %w", op, name, err)
 	case errors.Is(err, fs.ErrNotExist):
