@@ -127,6 +127,10 @@ func (s *s3) get(ctx context.Context, key string, off int64, p []byte) (int, int
 		if err == nil && info.Size > off {
 			err = errors.New("the store refuses a range that the object has")
 		}
+		// An answer to HEAD has no body that shows who sent it, so the next attempt's GET decides.
+		if minio.ToErrorResponse(err).StatusCode == http.StatusNotFound {
+			err = errors.New("the store refuses a range of an object that it then does not find")
+		}
 		return 0, info.Size, err
 	}
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/xml"
 	"errors"
 	"fmt"
 	"io"
@@ -12,11 +13,16 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/minio/minio-go/v7"
+
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // maxListingBytes bounds one page of a listing, which has at most 1,000 entries.
 const maxListingBytes = 8 << 20
+
+// maxErrorBytes bounds the body of an error.
+const maxErrorBytes = 64 << 10
 
 var errStalled = errors.New("the store has stopped responding")
 
@@ -75,12 +81,33 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		_ = resp.Body.Close()
 		return nil, errors.New("the answer is not from an S3 server") // minio-go takes a web page for success
 	}
+	if resp.StatusCode == http.StatusNotFound && req.Method != http.MethodHead {
+		if err := checkNotFound(resp); err != nil {
+			return nil, err
+		}
+	}
 	if resp.StatusCode == http.StatusOK && req.URL.Query().Has("list-type") {
 		if err := checkListing(resp); err != nil {
 			return nil, err
 		}
 	}
 	return resp, nil
+}
+
+// checkNotFound refuses a 404 that is not S3's, such as that of a gateway without its routes.
+// minio-go takes any for a missing object.
+func checkNotFound(resp *http.Response) error {
+	page, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))
+	_ = resp.Body.Close()
+	if err != nil {
+		return err
+	}
+	var answer minio.ErrorResponse
+	if xml.Unmarshal(page, &answer) != nil || answer.Code == "" {
+		return errors.New("the answer is a 404 that is not from an S3 server")
+	}
+	resp.Body = io.NopCloser(bytes.NewReader(page))
+	return nil
 }
 
 // checkListing refuses an answer that is no listing. minio-go takes any XML, such as a gateway's
