@@ -8,13 +8,6 @@ import (
 	"github.com/atollstore/atoll/internal/remote/objstore"
 )
 
-// A copy looks for lost objects of its base by itself while that takes a few requests: up to this
-// many packs and extents. Beyond that it relies on Verify.
-const (
-	checkedPacks   = 4000
-	checkedExtents = 8 * blockExtents
-)
-
 // survey reads the medium's references, and picks the copy's ID, its base, and what it resumes.
 func (c *copier) survey(ctx context.Context) error {
 	refs, err := c.listRefs(ctx, c.medium.under(refsPrefix))
@@ -110,26 +103,15 @@ func (c *copier) checkBase(ctx context.Context) error {
 	if c.base.record == nil {
 		return nil
 	}
-	var extents uint64
-	for _, of := range c.base.record.Runs {
-		extents += of.Extents
+	index := func() cursor {
+		return c.readData(ctx, c.medium, c.base.record.Runs).filter(func(e *extent) bool {
+			if c.marked[e.pack.packID] {
+				c.badPacks[e.pack.packID] = true
+			}
+			return true
+		})
 	}
-	listed := &packBatch{}
-	if extents <= checkedExtents {
-		var err error
-		if listed, err = c.listPacks(ctx, c.medium, nil, c.checkedPacks); err != nil {
-			return err
-		}
-	}
-	if !listed.final && len(c.marked) == 0 {
-		return nil
-	}
-	err := c.readData(ctx, c.medium, c.base.record.Runs).each(func(e extent) error {
-		if c.marked[e.pack.packID] || listed.final && !listed.hasWhole(e.pack) {
-			c.badPacks[e.pack.packID] = true
-		}
-		return nil
-	})
+	err := c.findLost(ctx, c.medium, c.medium.under(packsPrefix), index, func(id packID) { c.badPacks[id] = true })
 	if damageOf(err) != nil {
 		if there, lookErr := c.exists(ctx, c.base.id.name(stageCopy)); lookErr == nil && !there {
 			return errBaseGone

@@ -23,7 +23,7 @@ func TestDamageToEveryObject(t *testing.T) {
 	for _, key := range []*Key{nil, testKey(t)} {
 		start := newMemory()
 		r, v1 := create(t, start, key).small(), firstVersion(14)
-		r.checkedPacks = 1 // as with a large medium
+		r.checkedPacks = 2 // as with a large medium
 		v2 := v1.next(func(v *version) { v.write(1, 4) })
 		v3 := v2.next(func(v *version) { v.write(13, 1) })
 		v4 := v3.next(func(v *version) { v.write(2, 1) })
