@@ -123,7 +123,7 @@ func (c *copier) run(ctx context.Context) error {
 	if err != nil {
 		return c.explain(ctx, err)
 	}
-	if err := c.commit(ctx, rec, runs); err != nil {
+	if err := c.commit(ctx, rec, index.run, runs); err != nil {
 		return err
 	}
 	if !slices.Contains(runs, index.run) {
@@ -160,14 +160,18 @@ func (c *copier) begin(ctx context.Context, rec *record) error {
 
 // commit completes the copy. The begun reference may be deleted by others at any time, so the last
 // step is covered by one that they leave alone for a day.
-func (c *copier) commit(ctx context.Context, begun *record, runs []run) error {
+func (c *copier) commit(ctx context.Context, begun *record, own run, runs []run) error {
 	if err := c.held(ctx, stageBegun); err != nil {
 		return err
 	}
 	if err := c.putRecord(ctx, c.id.name(stageCommit), begun); err != nil {
 		return err
 	}
-	if err := c.held(ctx, stageBegun); err != nil {
+	err := c.held(ctx, stageBegun)
+	if err == nil {
+		err = c.checkStored(ctx, begun.Sessions, own, runs)
+	}
+	if err != nil {
 		c.discard(ctx, c.id.name(stageCommit))
 		return err
 	}
@@ -185,6 +189,29 @@ func (c *copier) commit(ctx context.Context, begun *record, runs []run) error {
 	c.result.Copy = rec.describe(c.id)
 	c.discard(ctx, append(c.superseded, c.id.name(stageBegun), c.id.name(stageCommit))...)
 	return nil
+}
+
+// checkStored looks for the packs of the copy's own run, and for the run that it has merged. A store
+// can break rule 1: a request that had timed out may store begun again after a prune has acted.
+func (c *copier) checkStored(ctx context.Context, sessions []uint64, own run, runs []run) (err error) {
+	lost := false
+	for _, session := range sessions {
+		index := func() cursor {
+			return c.readRun(ctx, c.medium, own).filter(func(e *extent) bool { return e.pack.session == session })
+		}
+		if err == nil {
+			err = c.findLost(ctx, c.medium, c.medium.sessionPrefix(session), index, func(packID) { lost = true })
+		}
+	}
+	for _, of := range runs {
+		if err == nil && of.Session == c.id.session && of != own {
+			err = c.readRun(ctx, c.medium, of).each(func(extent) error { return nil })
+		}
+	}
+	if lost || damageOf(err) != nil {
+		return fmt.Errorf("objects that this copy has stored are gone or damaged; the next copy sends them again: %w", atoll.ErrConflict)
+	}
+	return err
 }
 
 // held checks that one of the copy's own references is still there.
