@@ -97,6 +97,11 @@ func (c *copier) run(ctx context.Context) error {
 	if err := c.checkBase(ctx); err != nil {
 		return err
 	}
+	if len(c.badPacks) > 0 {
+		if err := c.noteCopies(ctx, c.medium); err != nil {
+			return err
+		}
+	}
 	if rec := c.base.record; c.baseNewest && rec.Version == c.options.Version && len(c.badPacks) == 0 && bytes.Equal(rec.Metadata, c.options.Metadata) {
 		c.result.Copy = rec.describe(c.base.id)
 		c.discard(ctx, c.superseded...)

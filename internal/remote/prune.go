@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -34,8 +35,9 @@ type pruner struct {
 	grace    time.Duration
 	progress *meter
 
-	medium  mediumDir
-	records map[string]*record // by the name of the reference
+	medium    mediumDir
+	records   map[string]*record // by the name of the reference
+	notedPack atomic.Bool        // a pack of medium was found damaged
 
 	mu     sync.Mutex
 	result PruneResult
@@ -55,7 +57,11 @@ func (p *pruner) run(ctx context.Context, medium string) error {
 	}
 	for _, m := range media {
 		p.medium, p.records = m, map[string]*record{}
-		if err := p.pruneMedium(ctx); errors.Is(err, atoll.ErrCorrupt) {
+		err := p.pruneMedium(ctx)
+		if p.notedPack.Swap(false) {
+			err = cmp.Or(p.noteCopies(ctx, m), err)
+		}
+		if errors.Is(err, atoll.ErrCorrupt) {
 			p.passOver(err)
 		} else if err != nil {
 			return err

@@ -19,8 +19,8 @@ func (r *Remote) Restore(ctx context.Context, id string, dst Sink, o RestoreOpti
 	if d := damageOf(err); d != nil {
 		if there, lookErr := r.exists(ctx, c.id.name(stageCopy)); lookErr == nil && !there {
 			err = fmt.Errorf("it was removed meanwhile: %w", atoll.ErrNotExist)
-		} else {
-			_ = forEach(ctx, 1, []string{d.marker, c.id.damage()}, r.mark) // the store may be read-only
+		} else if forEach(ctx, 1, []string{d.marker, c.id.damage()}, r.mark) == nil { // the store may be read-only
+			_ = r.noteCopies(ctx, c.id.medium) // the restore's own error matters more
 		}
 	}
 	if err != nil {

@@ -38,6 +38,7 @@ func (w *rewriter) tidy(ctx context.Context, use *packUse, listed []generation) 
 		err = w.reader.read(ctx, id, use.slots, func([]piece) error { return nil })
 		if d := damageOf(err); d != nil {
 			w.passOver(d)
+			w.notedPack.Store(true)
 			return w.mark(ctx, d.marker)
 		}
 		return err

@@ -49,6 +49,20 @@ func (r *Remote) Verify(ctx context.Context, o VerifyOptions) (VerifyResult, err
 	return v.result, err
 }
 
+// noteCopies notes every copy of a medium that needs a lost or noted pack, so that retention does
+// not count it. The note on the pack alone does not tell which those are.
+func (r *Remote) noteCopies(ctx context.Context, m mediumDir) error {
+	copies, err := r.loadCopies(ctx, m.under(refsPrefix))
+	if err != nil {
+		return err
+	}
+	v := &verifier{Remote: r, progress: &meter{}}
+	if err := v.verifyMedium(ctx, m, copies); err != nil {
+		return err
+	}
+	return v.markErr
+}
+
 type verifier struct {
 	*Remote
 	options       VerifyOptions
