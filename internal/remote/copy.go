@@ -186,9 +186,7 @@ func (c *copier) commit(ctx context.Context, begun *record, own run, runs []run)
 		return err
 	}
 	if err := c.held(ctx, stageCommit); err != nil {
-		if errors.Is(err, atoll.ErrConflict) {
-			c.discard(ctx, c.id.name(stageCopy))
-		}
+		c.discard(ctx, c.id.name(stageCopy))
 		return err
 	}
 	c.result.Copy = rec.describe(c.id)

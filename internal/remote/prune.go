@@ -32,8 +32,9 @@ func (r *Remote) Prune(ctx context.Context, o PruneOptions) (PruneResult, error)
 
 type pruner struct {
 	*Remote
-	grace    time.Duration
-	progress *meter
+	grace     time.Duration
+	progress  *meter
+	storeTime time.Time // zero until it is needed
 
 	medium    mediumDir
 	records   map[string]*record // by the name of the reference
@@ -77,7 +78,12 @@ func (p *pruner) run(ctx context.Context, medium string) error {
 	if err != nil {
 		return err
 	}
-	return p.remove(ctx, old...)
+	for _, o := range old {
+		if err := p.removeIfOlder(ctx, o, o, p.grace); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // listMedia returns the media that have any object, with a request for each.
@@ -145,23 +151,36 @@ func (p *pruner) expire(ctx context.Context) error {
 		return err
 	}
 	for _, f := range refs {
-		expired := f.stage == stageBegun && time.Since(f.Modified) > p.grace
-		if expired {
-			err := p.store.List(ctx, p.medium.sessionPrefix(f.id.session), "", func(o objstore.Object) bool {
-				expired = time.Since(o.Modified) > p.grace
-				return expired
-			})
-			if err != nil {
-				return err
+		switch f.stage {
+		case stageBegun:
+			newest := f.Object
+			if time.Since(newest.Modified) > p.grace {
+				err = p.store.List(ctx, p.medium.sessionPrefix(f.id.session), "", func(o objstore.Object) bool {
+					if o.Modified.After(newest.Modified) {
+						newest = o
+					}
+					return time.Since(newest.Modified) > p.grace
+				})
 			}
+			if err == nil {
+				err = p.removeIfOlder(ctx, f.Object, newest, p.grace)
+			}
+		case stageCommit:
+			err = p.removeIfOlder(ctx, f.Object, f.Object, max(p.grace, DefaultGrace))
 		}
-		if expired || f.stage == stageCommit && time.Since(f.Modified) > max(p.grace, DefaultGrace) {
-			if err := p.remove(ctx, f.Object); err != nil {
-				return err
-			}
+		if err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// removeIfOlder deletes o if the newest object of its writer is older than age.
+func (p *pruner) removeIfOlder(ctx context.Context, o, newest objstore.Object, age time.Duration) error {
+	if old, err := p.older(ctx, newest, age); !old {
+		return err
+	}
+	return p.remove(ctx, o)
 }
 
 // pruneIndex deletes the runs that no reference has, and returns the last holdings that it saw.

@@ -105,19 +105,24 @@ func (r *Remote) identify(ctx context.Context) error {
 // create tries each kind of request, and then writes the marker. All who have the key write an
 // equivalent one, so they need not agree on who does.
 func (r *Remote) create(ctx context.Context) error {
-	probe := fmt.Sprintf("%s%016x", objstore.TempPrefix, newSession())
-	if err := r.put(ctx, kindMarker, probe, nil); err != nil {
+	probe, err := r.probe(ctx)
+	if err != nil {
 		return err
 	}
-	listed := false
-	err := r.store.List(ctx, probe, "", func(objstore.Object) bool { listed = true; return true })
-	if err := cmp.Or(err, r.store.Delete(ctx, probe)); err != nil {
-		return err
-	}
-	if !listed {
+	if probe.Name == "" {
 		return fmt.Errorf("it does not list an object that it has just stored: %w", atoll.ErrUnsupported)
 	}
 	return r.put(ctx, kindMarker, storeMarker, nil)
+}
+
+// probe stores, lists and deletes an object, and returns what was listed, if anything.
+func (r *Remote) probe(ctx context.Context) (listed objstore.Object, err error) {
+	name := fmt.Sprintf("%s%016x", objstore.TempPrefix, newSession())
+	if err := r.put(ctx, kindMarker, name, nil); err != nil {
+		return listed, err
+	}
+	err = r.store.List(ctx, name, "", func(o objstore.Object) bool { listed = o; return true })
+	return listed, cmp.Or(err, r.store.Delete(ctx, name))
 }
 
 // put stores an envelope.
