@@ -41,11 +41,14 @@ func (p *pruner) holdings(ctx context.Context, b *packBatch) (*holdings, error) 
 // readHoldings returns nil if one of refs is gone, because another may have taken over from it.
 func (p *pruner) readHoldings(ctx context.Context, refs []ref, b *packBatch) (*holdings, error) {
 	held := &holdings{refs: refs, runs: map[runID]bool{}, sessions: map[uint64]bool{}, packs: usage{}}
+	cached := *p.Remote // the workers are idle meanwhile, so their memory is free
+	cached.blocks = &blockCache{free: p.workers * workerMemory, runs: map[runID][][]byte{}}
 	var previous []run
 	for _, f := range refs {
 		rec, err := p.record(ctx, f.Name)
 		if err == nil && b != nil && !slices.Equal(rec.Runs, previous) {
-			err = held.packs.addIndex(p.readData(ctx, p.medium, rec.Runs), b)
+			cached.blocks.keepOnly(rec.Runs)
+			err = held.packs.addIndex(cached.readData(ctx, p.medium, rec.Runs), b)
 		}
 		if isDamage(err) {
 			return nil, p.unreadable(ctx, f, err)

@@ -27,9 +27,13 @@ func (r *Remote) readRun(ctx context.Context, m mediumDir, of run) cursor {
 				return extent{}, nil
 			}
 			name = m.blockName(of.runID, loaded)
-			body, err := r.get(ctx, kindIndex, name, 8*int(min(of.Extents, blockExtents)))
-			if err != nil {
-				return extent{}, asDamage(err, m.runDamage(of.runID))
+			body := r.blocks.get(of.runID, loaded)
+			if body == nil {
+				var err error
+				if body, err = r.get(ctx, kindIndex, name, 8*int(min(of.Extents, blockExtents))); err != nil {
+					return extent{}, asDamage(err, m.runDamage(of.runID))
+				}
+				r.blocks.add(of.runID, loaded, body)
 			}
 			block = extentDecoder{data: body}
 			loaded++

@@ -18,13 +18,14 @@ import (
 
 // Prune frees the space that no copy needs: it deletes unused objects, and rewrites packs of which
 // half or more is unused. If a medium's references or indexes are damaged, it leaves that medium
-// alone, goes on with the others, and returns the result and ErrCorrupt.
+// alone, goes on with the others, and returns the result and ErrCorrupt; likewise ErrBusy if a
+// medium's copies keep changing.
 func (r *Remote) Prune(ctx context.Context, o PruneOptions) (PruneResult, error) {
 	if o.Grace < 0 {
 		return PruneResult{}, fmt.Errorf("negative grace period: %w", atoll.ErrInvalid)
 	}
 	p := &pruner{Remote: r, grace: cmp.Or(o.Grace, DefaultGrace), progress: &meter{report: o.Progress}}
-	if err := cmp.Or(p.run(ctx, o.Medium), p.damage); err != nil {
+	if err := cmp.Or(p.run(ctx, o.Medium), p.skipped); err != nil {
 		return p.result, fmt.Errorf("prune: %w", err)
 	}
 	return p.result, nil
@@ -40,9 +41,9 @@ type pruner struct {
 	records   map[string]*record // by the name of the reference
 	notedPack atomic.Bool        // a pack of medium was found damaged
 
-	mu     sync.Mutex
-	result PruneResult
-	damage error // the first that was passed over
+	mu      sync.Mutex
+	result  PruneResult
+	skipped error // the first damage that was passed over, or else a busy medium
 }
 
 func (p *pruner) run(ctx context.Context, medium string) error {
@@ -62,7 +63,7 @@ func (p *pruner) run(ctx context.Context, medium string) error {
 		if p.notedPack.Swap(false) {
 			err = cmp.Or(p.noteCopies(ctx, m), err)
 		}
-		if errors.Is(err, atoll.ErrCorrupt) {
+		if errors.Is(err, atoll.ErrCorrupt) || errors.Is(err, atoll.ErrBusy) {
 			p.passOver(err)
 		} else if err != nil {
 			return err
@@ -260,8 +261,10 @@ func (p *pruner) count(more PruneResult) {
 	p.result.Kept += more.Kept
 }
 
-func (p *pruner) passOver(damage error) {
+func (p *pruner) passOver(problem error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.damage = cmp.Or(p.damage, damage)
+	if p.skipped == nil || errors.Is(p.skipped, atoll.ErrBusy) {
+		p.skipped = problem
+	}
 }

@@ -42,6 +42,7 @@ type Remote struct {
 	sealer  *sealer
 	decoder *zstd.Decoder
 	workers int
+	blocks  *blockCache // only in the Remote with which a prune reads indexes
 
 	// Tests lower these.
 	packPages, blockExtents, batchPacks, checkedPacks int
