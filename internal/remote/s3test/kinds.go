@@ -71,6 +71,8 @@ ms bind msgr1 = false
 auth cluster required = none
 auth service required = none
 auth client required = none
+# radosgw asks for the secure mode by default, which needs authentication.
+ms mon client mode = crc
 run dir = %[1]s
 crash dir = %[1]s
 keyring = %[1]s/keyring
