@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -17,13 +18,14 @@ import (
 
 // Prune frees the space that no copy needs: it deletes unused objects, and rewrites packs of which
 // half or more is unused. If a medium's references or indexes are damaged, it leaves that medium
-// alone, goes on with the others, and returns the result and ErrCorrupt.
+// alone, goes on with the others, and returns the result and ErrCorrupt; likewise ErrBusy if a
+// medium's copies keep changing.
 func (r *Remote) Prune(ctx context.Context, o PruneOptions) (PruneResult, error) {
 	if o.Grace < 0 {
 		return PruneResult{}, fmt.Errorf("negative grace period: %w", atoll.ErrInvalid)
 	}
 	p := &pruner{Remote: r, grace: cmp.Or(o.Grace, DefaultGrace), progress: &meter{report: o.Progress}}
-	if err := cmp.Or(p.run(ctx, o.Medium), p.damage); err != nil {
+	if err := cmp.Or(p.run(ctx, o.Medium), p.skipped); err != nil {
 		return p.result, fmt.Errorf("prune: %w", err)
 	}
 	return p.result, nil
@@ -31,15 +33,17 @@ func (r *Remote) Prune(ctx context.Context, o PruneOptions) (PruneResult, error)
 
 type pruner struct {
 	*Remote
-	grace    time.Duration
-	progress *meter
+	grace     time.Duration
+	progress  *meter
+	storeTime time.Time // zero until it is needed
 
-	medium  mediumDir
-	records map[string]*record // by the name of the reference
+	medium    mediumDir
+	records   map[string]*record // by the name of the reference
+	notedPack atomic.Bool        // a pack of medium was found damaged
 
-	mu     sync.Mutex
-	result PruneResult
-	damage error // the first that was passed over
+	mu      sync.Mutex
+	result  PruneResult
+	skipped error // the first damage that was passed over, or else a busy medium
 }
 
 func (p *pruner) run(ctx context.Context, medium string) error {
@@ -55,7 +59,11 @@ func (p *pruner) run(ctx context.Context, medium string) error {
 	}
 	for _, m := range media {
 		p.medium, p.records = m, map[string]*record{}
-		if err := p.pruneMedium(ctx); errors.Is(err, atoll.ErrCorrupt) {
+		err := p.pruneMedium(ctx)
+		if p.notedPack.Swap(false) {
+			err = cmp.Or(p.noteCopies(ctx, m), err)
+		}
+		if errors.Is(err, atoll.ErrCorrupt) || errors.Is(err, atoll.ErrBusy) {
 			p.passOver(err)
 		} else if err != nil {
 			return err
@@ -71,7 +79,12 @@ func (p *pruner) run(ctx context.Context, medium string) error {
 	if err != nil {
 		return err
 	}
-	return p.remove(ctx, old...)
+	for _, o := range old {
+		if err := p.removeIfOlder(ctx, o, o, p.grace); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // listMedia returns the media that have any object, with a request for each.
@@ -139,23 +152,36 @@ func (p *pruner) expire(ctx context.Context) error {
 		return err
 	}
 	for _, f := range refs {
-		expired := f.stage == stageBegun && time.Since(f.Modified) > p.grace
-		if expired {
-			err := p.store.List(ctx, p.medium.sessionPrefix(f.id.session), "", func(o objstore.Object) bool {
-				expired = time.Since(o.Modified) > p.grace
-				return expired
-			})
-			if err != nil {
-				return err
+		switch f.stage {
+		case stageBegun:
+			newest := f.Object
+			if time.Since(newest.Modified) > p.grace {
+				err = p.store.List(ctx, p.medium.sessionPrefix(f.id.session), "", func(o objstore.Object) bool {
+					if o.Modified.After(newest.Modified) {
+						newest = o
+					}
+					return time.Since(newest.Modified) > p.grace
+				})
 			}
+			if err == nil {
+				err = p.removeIfOlder(ctx, f.Object, newest, p.grace)
+			}
+		case stageCommit:
+			err = p.removeIfOlder(ctx, f.Object, f.Object, max(p.grace, DefaultGrace))
 		}
-		if expired || f.stage == stageCommit && time.Since(f.Modified) > max(p.grace, DefaultGrace) {
-			if err := p.remove(ctx, f.Object); err != nil {
-				return err
-			}
+		if err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// removeIfOlder deletes o if the newest object of its writer is older than age.
+func (p *pruner) removeIfOlder(ctx context.Context, o, newest objstore.Object, age time.Duration) error {
+	if old, err := p.older(ctx, newest, age); !old {
+		return err
+	}
+	return p.remove(ctx, o)
 }
 
 // pruneIndex deletes the runs that no reference has, and returns the last holdings that it saw.
@@ -235,8 +261,10 @@ func (p *pruner) count(more PruneResult) {
 	p.result.Kept += more.Kept
 }
 
-func (p *pruner) passOver(damage error) {
+func (p *pruner) passOver(problem error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.damage = cmp.Or(p.damage, damage)
+	if p.skipped == nil || errors.Is(p.skipped, atoll.ErrBusy) {
+		p.skipped = problem
+	}
 }
