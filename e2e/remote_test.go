@@ -196,8 +196,11 @@ func remoteRefusals(s *server, dir, store, key string) {
 	s.atoll("remote", "add", "vault", store, "--key-file", key)
 	s.refuses(4, "already exists", "remote", "add", "vault", store+"2", "--key-file", key)
 	s.atoll("remote", "keygen", key+"2")
-	s.refuses(5, "key", "remote", "add", "other", store+"/", "--key-file", key+"2")
-	s.refuses(5, "key", "remote", "add", "other", store+"/", "--unencrypted")
+	s.refuses(4, "has that address", "remote", "add", "other", store+"/", "--key-file", key)
+	s.atoll("remote", "rm", "vault")
+	s.refuses(5, "key", "remote", "add", "vault", store, "--key-file", key+"2")
+	s.refuses(5, "key", "remote", "add", "vault", store, "--unencrypted")
+	s.atoll("remote", "add", "vault", store, "--key-file", key)
 	s.refuses(3, "no copies", "remote", "restore", "vault", "--all")
 }
 

@@ -162,7 +162,8 @@ func (a *App) printCopies(copies []*atollv1.Copy) {
 		if c.Damaged {
 			name += " DAMAGED"
 		}
-		rows[i] = []string{c.Id, orDash(c.Kind), made, a.Size(c.UsedBytes), a.Size(c.SentBytes), name}
+		id := c.Id[strings.LastIndexByte(c.Id, '-')+1:]
+		rows[i] = []string{id[:min(len(id), 8)], orDash(c.Kind), made, a.Size(c.UsedBytes), a.Size(c.SentBytes), name}
 	}
 	a.Table([]string{"ID", "KIND", "TIME", ">DATA", ">SENT", "COPY"}, rows)
 }

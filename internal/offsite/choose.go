@@ -15,7 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/settings"
 )
 
-// minIDPrefix is how much of an ID a user has to give.
+// minIDPrefix is how much of the last part of an ID, which is random, a user has to give.
 const minIDPrefix = 8
 
 // Listing is copies of a store, by name and then the oldest first.
@@ -47,7 +47,7 @@ func (l Listing) Until(at time.Time) Listing {
 	return Listing{l.Remote, l.where(func(c Copy) bool { return !c.Time.After(at) })}
 }
 
-// Match returns the copies that NAME, NAME@VERSION or an ID stands for, the oldest first.
+// Match returns the copies that NAME, NAME@VERSION, an ID or a source stands for, the oldest first.
 // ErrNotExist if there are none.
 func (l Listing) Match(spec string) ([]Copy, error) {
 	name, version, versioned := strings.Cut(spec, "@")
@@ -55,8 +55,15 @@ func (l Listing) Match(spec string) ([]Copy, error) {
 		return c.Unreadable == nil && c.Meta.Name == name &&
 			(!versioned || version == strconv.FormatUint(c.Meta.Version, 10) || version != "" && version == c.Meta.VersionName)
 	})
+	if bySource := l.where(func(c Copy) bool { return c.Medium == spec && spec != "" }); len(bySource) > 0 {
+		slices.SortStableFunc(bySource, func(a, b Copy) int { return a.Time.Compare(b.Time) })
+		return bySource, nil
+	}
 	if len(found) == 0 && len(spec) >= minIDPrefix {
-		if found = l.where(func(c Copy) bool { return strings.HasPrefix(c.ID, spec) }); len(found) > 1 {
+		found = l.where(func(c Copy) bool {
+			return c.ID == spec || strings.HasPrefix(c.ID[strings.LastIndexByte(c.ID, '-')+1:], spec)
+		})
+		if len(found) > 1 {
 			return nil, fmt.Errorf("%q is the beginning of %d IDs: %w", spec, len(found), atoll.ErrInvalid)
 		}
 	}
@@ -67,6 +74,53 @@ func (l Listing) Match(spec string) ([]Copy, error) {
 		return nil, l.withListHint(fmt.Errorf("%d copies are called %s; name one by its ID: %w", len(found), spec, atoll.ErrInvalid))
 	}
 	return found, nil
+}
+
+// ToForget is Match for copies that are to be deleted. A name stands only for the copies of one
+// medium, and of the given cluster: others may share the store, and have the same names.
+func (l Listing) ToForget(spec string, cluster atoll.UUID) ([]Copy, error) {
+	found, err := l.Match(spec)
+	if name, _, _ := strings.Cut(spec, "@"); err != nil || found[0].Meta.Name != name {
+		return found, err
+	}
+	if slices.ContainsFunc(found, func(c Copy) bool { return c.Medium != found[0].Medium || c.cluster() != cluster.String() }) {
+		return nil, withSourceHint(fmt.Errorf("%q stands for copies of several media or of another cluster (%s): %w", spec, sourcesOf(found), atoll.ErrInvalid))
+	}
+	return found, nil
+}
+
+func (c Copy) cluster() string {
+	cluster, _, _ := strings.Cut(c.Medium, "/")
+	return cluster
+}
+
+func sourcesOf(copies []Copy) string {
+	sources := map[string]bool{}
+	for _, c := range copies {
+		sources[c.Medium+" of "+c.Meta.Owner] = true
+	}
+	return strings.Join(slices.Sorted(maps.Keys(sources)), ", ")
+}
+
+func withSourceHint(err error) error {
+	return api.WithHint(err, "name one of these sources instead, or a copy's ID")
+}
+
+// ambiguous is ErrInvalid unless chosen's medium has succeeded the others of its name: they had the
+// same owner, and those of other clusters were not copied after its first copy.
+func ambiguous(chosen Copy, sameName []Copy) error {
+	first := chosen.Time
+	for _, c := range sameName {
+		if c.Medium == chosen.Medium && c.Time.Before(first) {
+			first = c.Time
+		}
+	}
+	for _, c := range sameName {
+		if c.Medium != chosen.Medium && (c.Meta.Owner != chosen.Meta.Owner || c.cluster() != chosen.cluster() && c.Time.After(first)) {
+			return fmt.Errorf("several media are called %q (%s): %w", chosen.Meta.Name, sourcesOf(sameName), atoll.ErrInvalid)
+		}
+	}
+	return nil
 }
 
 func (l Listing) withListHint(err error) error {
@@ -81,12 +135,16 @@ func (l Listing) Newest(spec string) (Copy, error) {
 		return Copy{}, err
 	}
 	newest := found[len(found)-1]
+	if err := ambiguous(newest, found); err != nil {
+		return Copy{}, withSourceHint(err)
+	}
 	return newest, l.withListHint(newest.Restorable())
 }
 
-// NewestOfAll returns the newest intact copy of each medium, and notes on newer ones that are
-// damaged. Of media that had the same name it takes the one whose copy is newest.
-func (l Listing) NewestOfAll() (copies []Copy, notes []string) {
+// NewestOfAll returns the newest intact copy of each medium. Of media that had the same name it
+// takes the successor of the others. omitted describes newer copies that are damaged, and names
+// that are ambiguous; notes what else a user should know.
+func (l Listing) NewestOfAll() (copies []Copy, omitted, notes []string) {
 	bySource := map[string]Copy{}
 	for _, c := range l.Copies {
 		if other, is := bySource[c.Medium]; c.Restorable() == nil && (!is || c.Time.After(other.Time)) {
@@ -102,13 +160,43 @@ func (l Listing) NewestOfAll() (copies []Copy, notes []string) {
 	}
 	for _, c := range l.Copies {
 		if err := c.Restorable(); err != nil && (c.Unreadable != nil || c.Time.After(byName[c.Meta.Name].Time)) {
-			notes = append(notes, "left out: "+err.Error())
+			omitted = append(omitted, "left out: "+err.Error())
+		}
+	}
+	rivals := map[string][]Copy{} // by the last name of their medium
+	for _, c := range l.Copies {
+		if last, is := bySource[c.Medium]; is && c.Unreadable == nil {
+			rivals[last.Meta.Name] = append(rivals[last.Meta.Name], c)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		copies = append(copies, byName[name])
+		c := byName[name]
+		if err := ambiguous(c, rivals[name]); err != nil {
+			omitted = append(omitted, fmt.Sprintf("left out: %v; restore one by its source", err))
+			continue
+		}
+		if others := slices.DeleteFunc(rivals[name], func(other Copy) bool { return other.Medium == c.Medium }); len(others) > 0 {
+			notes = append(notes, fmt.Sprintf("earlier media called %q are passed over: %s", name, sourcesOf(others)))
+		}
+		copies = append(copies, c)
 	}
-	return copies, notes
+	return copies, omitted, append(notes, l.tornGroups(copies)...)
+}
+
+// tornGroups has a note for each chosen copy that is not of the instant of another chosen one,
+// although the store has a copy of its medium that is.
+func (l Listing) tornGroups(chosen []Copy) (notes []string) {
+	byGroup, bySource := map[string]Copy{}, map[string]Copy{}
+	for _, c := range chosen {
+		byGroup[c.Meta.Group], bySource[c.Medium] = c, c
+	}
+	for _, c := range l.Copies {
+		partner, grouped := byGroup[c.Meta.Group]
+		if taken, is := bySource[c.Medium]; c.Meta.Group != "" && grouped && is && taken.Meta.Group != c.Meta.Group {
+			notes = append(notes, fmt.Sprintf("%s and %s are of different instants; %s was taken with the latter", taken.Label(), partner.Label(), c.Label()))
+		}
+	}
+	return notes
 }
 
 // expired returns the scheduled copies of one medium that no rule keeps. A rule keeps the newest
@@ -119,7 +207,7 @@ func expired(rules []settings.Rule, copies []Copy) (out []Copy) {
 		return nil
 	}
 	copies = slices.Clone(copies)
-	slices.SortStableFunc(copies, func(a, b Copy) int { return cmp.Compare(b.Meta.Version, a.Meta.Version) }) // clocks may jump
+	slices.SortStableFunc(copies, func(a, b Copy) int { return cmp.Compare(b.ID, a.ID) }) // the store's order: clocks jump, and numbers can repeat
 	periods := make([]map[time.Time]bool, len(rules))
 	for i := range periods {
 		periods[i] = map[time.Time]bool{}

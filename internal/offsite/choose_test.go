@@ -16,7 +16,7 @@ var monday = time.Date(2026, 1, 5, 0, 0, 0, 0, time.UTC)
 
 // stored makes a copy that was taken so many hours after monday. Flags: s scheduled, d damaged.
 func stored(source, name string, version uint64, hours float64, flags string) (c Copy) {
-	c.ID, c.Medium = fmt.Sprintf("id-%s-%04d", source, version), source
+	c.ID, c.Medium = fmt.Sprintf("id-%s%07d0", source, version), "cluster/"+source
 	c.Time, c.Damaged = monday.Add(time.Duration(hours*float64(time.Hour))), strings.Contains(flags, "d")
 	c.Meta = Metadata{Name: name, Version: version, Scheduled: strings.Contains(flags, "s")}
 	return c
@@ -74,8 +74,8 @@ func testListing() Listing {
 func TestNewest(t *testing.T) {
 	list := testListing()
 	for spec, want := range map[string]any{
-		"disk": "id-y-0001", "disk@2": "id-x-0002", "disk@monday": "id-x-0002", "before": "id-z-0001", "id-x-0001": "id-x-0001",
-		"id-y-000": "id-y-0001", "id-x-000": atoll.ErrInvalid, "id-y": atoll.ErrNotExist, "disk@1": atoll.ErrInvalid,
+		"disk": "id-y00000010", "disk@2": "id-x00000020", "disk@monday": "id-x00000020", "before": "id-z00000010", "id-x00000010": "id-x00000010",
+		"y0000001": "id-y00000010", "cluster/x": "id-x00000020", "y000": atoll.ErrNotExist, "disk@1": atoll.ErrInvalid,
 		"disk@": atoll.ErrNotExist, "disk@9": atoll.ErrNotExist, "": atoll.ErrNotExist,
 		"later": atoll.ErrCorrupt, "unreadable": atoll.ErrCorrupt,
 	} {
@@ -84,17 +84,45 @@ func TestNewest(t *testing.T) {
 			t.Errorf("%q: %s, %v; want %v", spec, c.ID, err, want)
 		}
 	}
-	if c, err := list.Until(monday.Add(2 * time.Hour)).Newest("disk"); err != nil || c.ID != "id-x-0002" {
+	if c, err := list.Until(monday.Add(2 * time.Hour)).Newest("disk"); err != nil || c.ID != "id-x00000020" {
 		t.Errorf("at 2:00: %s, %v", c.ID, err)
 	}
 }
 
 func TestNewestOfAll(t *testing.T) {
-	copies, notes := testListing().NewestOfAll()
-	if labels(copies) != "disk@1 later@2" || copies[0].Medium != "y" {
+	copies, notes, passed := testListing().NewestOfAll()
+	if labels(copies) != "disk@1 later@2" || copies[0].Medium != "cluster/y" {
 		t.Errorf("chose %+v", copies)
 	}
-	if len(notes) != 2 || !strings.Contains(notes[0], "unreadable") || !strings.Contains(notes[1], "later@3 is damaged") {
+	if len(passed) != 1 || len(notes) != 2 || !strings.Contains(notes[0], "unreadable") || !strings.Contains(notes[1], "later@3 is damaged") {
 		t.Errorf("notes %q", notes)
+	}
+}
+
+// Clusters that share a store have media of the same names.
+func TestSharedStore(t *testing.T) {
+	here := atoll.UUID{1}
+	of := func(cluster string, version uint64, hours float64) Copy {
+		c := stored(cluster[:1], "db0", version, hours, "")
+		c.Medium = cluster + "/1"
+		return c
+	}
+	both := Listing{"vault", []Copy{of(here.String(), 1, 1), of("other", 1, 2), of(here.String(), 2, 3)}}
+	if _, err := both.Newest("db0"); !errors.Is(err, atoll.ErrInvalid) {
+		t.Errorf("restore one of two living media: %v", err)
+	}
+	if copies, omitted, _ := both.NewestOfAll(); len(copies) != 0 || len(omitted) != 1 {
+		t.Errorf("restore all: %s, %q", labels(copies), omitted)
+	}
+	for _, list := range []Listing{both, {"vault", both.Copies[1:2]}} {
+		if copies, err := list.ToForget("db0", here); !errors.Is(err, atoll.ErrInvalid) {
+			t.Errorf("forget another cluster's copies by name: %s, %v", labels(copies), err)
+		}
+	}
+	if copies, err := both.ToForget("other/1", here); err != nil || len(copies) != 1 {
+		t.Errorf("forget by source: %s, %v", labels(copies), err)
+	}
+	if c, err := (Listing{"vault", both.Copies[1:]}).Newest("db0"); err != nil || c.Meta.Version != 2 {
+		t.Errorf("restore a successor: %s, %v", c.Label(), err)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -130,7 +131,7 @@ func (r *Runner) deleteSuperseded(ctx context.Context, rec catalog.Medium, j *jo
 // applyRetention deletes a medium's expired copies and frees their space. The new copy is good
 // even if that fails, so a failure is only shown.
 func (r *Runner) applyRetention(ctx context.Context, store *Store, rec catalog.Medium, j *job, keep string) {
-	err := retain(ctx, store, sourceName(r.cat.State().Cluster.ID, rec.ID), keep)
+	err := retain(ctx, store, sourceName(r.cat.State().Cluster.ID, rec.ID), keep, j.CopyID)
 	if err == nil || ctx.Err() != nil {
 		return
 	}
@@ -141,7 +142,7 @@ func (r *Runner) applyRetention(ctx context.Context, store *Store, rec catalog.M
 	}
 }
 
-func retain(ctx context.Context, store *Store, source, keep string) error {
+func retain(ctx context.Context, store *Store, source, keep, spare string) error {
 	rules, err := settings.ParseSchedule(keep)
 	if err != nil {
 		return err
@@ -150,7 +151,7 @@ func retain(ctx context.Context, store *Store, source, keep string) error {
 	if err != nil {
 		return err
 	}
-	old := expired(rules, list.Copies)
+	old := slices.DeleteFunc(expired(rules, list.Copies), func(c Copy) bool { return c.ID == spare })
 	for _, c := range old {
 		if err := store.Forget(ctx, c.ID); err != nil {
 			return err

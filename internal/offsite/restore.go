@@ -56,12 +56,30 @@ func (r *Runner) fill(ctx context.Context, store *Store, j *job, rec catalog.Med
 	if now, err := r.liveMedium(ctx, j); err != nil || settings.Incomplete.Of(now) == "" {
 		return err
 	}
+	if err := r.deleteVersions(ctx, rec); err != nil {
+		return err
+	}
 	if err := store.Restore(ctx, c.ID, pages, remote.RestoreOptions{Progress: j.progress}); err != nil {
 		return err
 	}
 	memo := fmt.Sprintf("%s of %s from remote %s", c.Label(), c.Time.UTC().Format(time.RFC3339), j.Remote)
 	_, err = pages.Commit(ctx, volume.BackupOptions{Name: c.Meta.VersionName, Memo: memo})
 	return err
+}
+
+// deleteVersions deletes the version of an attempt that died in its commit. Its name would be in the way.
+func (r *Runner) deleteVersions(ctx context.Context, rec catalog.Medium) error {
+	o, err := r.opts.Media.Acquire(ctx, rec)
+	if err != nil {
+		return err
+	}
+	defer r.opts.Media.Put(o)
+	for _, v := range mediaset.Visible(o.State()) {
+		if err := o.DeleteProtected(ctx, v.Number); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // removeIncomplete deletes the medium of a restore that was given up.

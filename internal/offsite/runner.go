@@ -332,15 +332,19 @@ type finalError struct{ error }
 func (e finalError) Unwrap() error { return e.error }
 
 // retryable reports whether a job that has failed so often in a row is tried again. A scheduled
-// copy does not give up: the next version would start from the beginning, and on a bad line none
-// would ever finish.
+// copy outlasts any outage: the next version would start from the beginning, and on a bad line none
+// would ever finish. After other errors it makes way in the end, since they may be this version's.
 func retryable(j catalog.RemoteJob, err error) bool {
 	if err == nil || j.Cancel || errors.As(err, new(finalError)) {
 		return false
 	}
 	transient := []error{atoll.ErrUnreachable, atoll.ErrUnavailable, atoll.ErrTimeout, atoll.ErrBusy, atoll.ErrConflict,
 		atoll.ErrFenced, atoll.ErrClosed, context.DeadlineExceeded}
-	return j.Scheduled || j.Failures < maxFailures && slices.ContainsFunc(transient, func(kind error) bool { return errors.Is(err, kind) })
+	passing := slices.ContainsFunc(transient, func(kind error) bool { return errors.Is(err, kind) })
+	if j.Scheduled {
+		return passing || j.Failures < maxFailures
+	}
+	return passing && j.Failures < maxFailures
 }
 
 // finish records how an attempt has ended.

@@ -49,7 +49,9 @@ func TestRetryable(t *testing.T) {
 		{catalog.RemoteJob{Failures: maxFailures}, away, false},
 		{catalog.RemoteJob{Failures: 1}, atoll.ErrDenied, false},
 		{catalog.RemoteJob{Failures: 1}, atoll.ErrCorrupt, false},
-		{catalog.RemoteJob{Failures: 1000, Scheduled: true}, atoll.ErrDenied, true},
+		{catalog.RemoteJob{Failures: 1000, Scheduled: true}, away, true},
+		{catalog.RemoteJob{Failures: 1, Scheduled: true}, atoll.ErrDenied, true},
+		{catalog.RemoteJob{Failures: maxFailures, Scheduled: true}, atoll.ErrCorrupt, false},
 		{catalog.RemoteJob{Failures: 1, Scheduled: true}, finalError{atoll.ErrNotExist}, false},
 		{catalog.RemoteJob{Failures: 1, Scheduled: true, Cancel: true}, away, false},
 	} {

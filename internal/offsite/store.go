@@ -78,6 +78,9 @@ func open(ctx context.Context, rec catalog.Remote, how access) (_ *Store, err er
 	if err != nil {
 		return nil, err
 	}
+	if rec.ReadOnly {
+		objects = readOnly{objects}
+	}
 	if how.throttle != nil {
 		objects = throttled{objects, how.throttle}
 	}
@@ -183,6 +186,13 @@ func (s *Store) FindProbe(ctx context.Context, probe string) error {
 	}
 	return err
 }
+
+// readOnly keeps even notes of damage out of a store.
+type readOnly struct{ objstore.Store }
+
+func (readOnly) Put(context.Context, string, []byte) error { return atoll.ErrReadOnly }
+
+func (readOnly) Delete(context.Context, string) error { return atoll.ErrReadOnly }
 
 // throttled keeps the sum of several users of a store to one rate.
 type throttled struct {

@@ -300,7 +300,7 @@ func (b *Backend) PruneRemote(ctx context.Context, q *atollv1.PruneRemoteRequest
 	}
 	var ids, labels []string
 	for _, spec := range q.Copies {
-		copies, err := list.Match(spec)
+		copies, err := list.ToForget(spec, b.cat.State().Cluster.ID)
 		if err != nil {
 			return nil, err
 		}

@@ -65,8 +65,8 @@ func (b *Backend) chooseCopies(ctx context.Context, q *atollv1.RestoreFromRemote
 		if len(list.Copies) == 0 {
 			return nil, fmt.Errorf("remote %q has no copies to restore: %w", q.Remote, atoll.ErrNotExist)
 		}
-		copies, out.Notes = list.NewestOfAll()
-		out.Omitted = int32(len(out.Notes))
+		copies, omitted, notes := list.NewestOfAll()
+		out.Omitted, out.Notes = int32(len(omitted)), append(omitted, notes...)
 		return copies, nil
 	}
 	for _, spec := range q.Copies {
@@ -91,6 +91,7 @@ func (b *Backend) checkRestoreTarget(ctx context.Context, name string) (abandone
 	if err := catalog.ValidateName(name); err != nil {
 		return false, err
 	}
+	jobs := b.cat.State().RemoteJobs // first: a restore that ends meanwhile must not look abandoned
 	rec, err := b.cat.MediumByName(ctx, name)
 	if errors.Is(err, atoll.ErrNotExist) {
 		return false, nil
@@ -99,7 +100,7 @@ func (b *Backend) checkRestoreTarget(ctx context.Context, name string) (abandone
 		return false, err
 	}
 	abandoned = settings.Incomplete.Of(rec) != "" && settings.Mirror.Of(rec) == ""
-	for _, j := range b.cat.State().RemoteJobs {
+	for _, j := range jobs {
 		abandoned = abandoned && !(j.Medium == rec.ID && j.Active())
 	}
 	if abandoned {

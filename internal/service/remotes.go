@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -52,7 +53,7 @@ func remoteRecord(m *atollv1.Remote) (catalog.Remote, error) {
 	switch {
 	case slices.ContainsFunc(append(paths, r.Address, r.Region), func(text string) bool { return len(text) > maxRemoteText }):
 		return refuse(fmt.Sprintf("its address, region and paths may have %d bytes each", maxRemoteText), "")
-	case slices.ContainsFunc(paths, func(path string) bool { return path != "" && !filepath.IsAbs(path) }):
+	case slices.ContainsFunc(paths, func(path string) bool { return path != "" && !isPath(path) }):
 		return refuse("its files need absolute paths", "the servers read them; give the paths that they have there")
 	case r.Kind != catalog.RemoteDirectory && strings.ContainsAny(r.Address, "@?"):
 		return refuse("its address must not contain a login or a query", "put the credentials into a file, and name it with --credentials-file")
@@ -66,6 +67,13 @@ func remoteRecord(m *atollv1.Remote) (catalog.Remote, error) {
 		return refuse("a store needs a key", `"atoll remote keygen FILE" makes one for --key-file; --unencrypted does without`)
 	}
 	return r, nil
+}
+
+func plainAddress(address string) string { return path.Clean(strings.TrimPrefix(address, "file://")) }
+
+// isPath reports whether a text is an absolute path, and not the contents of a secret file.
+func isPath(text string) bool {
+	return filepath.IsAbs(text) && !strings.Contains(text, "AGE-SECRET-KEY-") && !strings.Contains(text, "AWS_SECRET") && !strings.Contains(text, "\n")
 }
 
 func checkRemoteRate(rate int64) error {
@@ -97,7 +105,7 @@ func (b *Backend) AddRemote(ctx context.Context, q *atollv1.AddRemoteRequest) (*
 		if other.Name == r.Name {
 			return nil, fmt.Errorf("remote %q: %w", r.Name, atoll.ErrExist)
 		}
-		if other.Address == r.Address && r.IsStore() { // each would apply its retention to the other's copies
+		if plainAddress(other.Address) == plainAddress(r.Address) && r.IsStore() { // each would apply its retention to the other's copies
 			return nil, fmt.Errorf("remote %q has that address: %w", other.Name, atoll.ErrExist)
 		}
 	}
