@@ -155,7 +155,7 @@ func drillRefusals(s *server, s3 *s3test.Server, add []string, secrets string) {
 	at := func(address string) []string {
 		return append(slices.Replace(slices.Clone(add), 3, 4, address), "--credentials-file", filepath.Join(secrets, "s3.env"))
 	}
-	s.refuses(3, "bucket", at(s3.Endpoint+"/no-such-bucket")...)
+	s.refuses(2, "bucket", at(s3.Endpoint+"/no-such-bucket")...)
 	s.refuses(7, "reach the store", at(fmt.Sprintf("http://127.0.0.1:%d/bucket", freePorts(s.t, 1)))...)
 }
 
