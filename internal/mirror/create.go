@@ -243,6 +243,11 @@ func (g *Manager) RemoveMirror(ctx context.Context, r *atollv1.RemoveMirrorReque
 	if r.Id != "" && m.Role != catalog.MirrorSource {
 		return nil, fmt.Errorf("this cluster is not the source of mirror %q: %w", m.Name, atoll.ErrConflict)
 	}
+	if m.Role == catalog.MirrorFollower && m.Current().ID == "" { // its media will be deleted, so the record must not be behind them
+		if err := g.tidy(ctx, m); err != nil && !errors.Is(err, errMediumGone) {
+			return nil, err
+		}
+	}
 	if err := g.remove(ctx, m); err != nil {
 		return nil, err
 	}
@@ -283,7 +288,7 @@ func (g *Manager) remove(ctx context.Context, m catalog.Mirror) error {
 		case errors.Is(err, errMediumGone):
 			err = nil
 		case err != nil:
-		case m.Discard && m.Current().ID == "": // it never had a whole version
+		case m.Discard && m.Current().ID == "" && mediaset.Mirrored(rec): // it never had a whole version
 			_, err = g.opts.Control.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: rec.Name})
 		default:
 			_, err = g.step(ctx, m, &atollv1.StepMirrorRequest{Index: int32(i)})

@@ -23,4 +23,6 @@
 //	MR5  Without force, a cluster becomes the source only if the other was a follower after this one
 //	    had ceased to be one, and had no snapshot that this one lacks.
 //	MR6  Progress counts only from the medium's newest primary that has begun to receive.
+//	MR7  A record that is behind its media, after a restore of the catalog, neither makes a part of a
+//	    transfer writable nor discards a demoted source's last writes (marks.go).
 package mirror

@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/medium"
 )
 
 const page = atoll.BlockSize
@@ -155,6 +156,34 @@ func TestSurplusVersions(t *testing.T) {
 	whole := wholeSnapshots([]held{have, {{Snapshot: "c", Number: 8}}})
 	if len(whole) != 1 || whole[0].ID != "c" || !slices.Equal(whole[0].Versions, []uint64{3, 8}) {
 		t.Errorf("whole snapshots: %v", whole)
+	}
+}
+
+// The record may be older than the medium, whose versions are 1, 2 and 3.
+func TestRecordBehindMedium(t *testing.T) {
+	have := held{{Snapshot: "a", Number: 1}, {Snapshot: "b", Number: 2}, {Snapshot: "c", Number: 3}}
+	demoted := medium.Version{Number: 3, Flags: medium.FlagInternal, Props: map[string]string{propDemoted: "true"}}
+	for _, c := range []struct {
+		role        catalog.MirrorRole
+		current     string
+		overwritten bool
+		resetTo     uint64
+		revealed    bool
+	}{
+		{catalog.MirrorSource, "b", false, 0, false}, // a demotion was taken back
+		{catalog.MirrorSource, "b", true, 3, false},
+		{catalog.MirrorDemoting, "b", false, 0, false},
+		{catalog.MirrorDemoting, "b", true, 3, false},
+		{catalog.MirrorRemoving, "b", true, 3, false},
+		{catalog.MirrorFollower, "b", true, 0, true},
+		{catalog.MirrorFollower, "c", false, 0, false},
+		{catalog.MirrorPromoting, "b", true, 2, true},
+		{catalog.MirrorPromoting, "gone", false, 3, true},
+	} {
+		m := catalog.Mirror{Role: c.role, Snapshots: []catalog.MirrorSnapshot{{ID: c.current}}}
+		if to, revealed := resetTarget(m, have, c.overwritten), forgotten(m, have.number(c.current), demoted); to != c.resetTo || revealed != c.revealed {
+			t.Errorf("%+v: resets to %d, reveals: %v", c, to, revealed)
+		}
 	}
 }
 

@@ -58,6 +58,9 @@ func (g *Manager) receive(ctx context.Context, m catalog.Mirror, index int, o *m
 	if base == 0 && pending.Base != "" {
 		return fmt.Errorf("mirror %q no longer has snapshot %s: %w", m.Name, pending.Base, atoll.ErrConflict)
 	}
+	if err := markOverwritten(ctx, o, base); err != nil {
+		return err
+	}
 	w, err := g.media.WritePages(ctx, o.Medium.Info(), in.layout, mediaset.WriteOptions{Base: base, Resume: at.Offset > 0})
 	if err != nil {
 		return err

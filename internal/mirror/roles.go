@@ -103,6 +103,16 @@ func (g *Manager) DemoteMirror(ctx context.Context, r *atollv1.DemoteMirrorReque
 // demote closes each medium to its clients and makes its last version. A client that writes to
 // several gets an error from the first, so the versions are of one moment as after a crash.
 func (g *Manager) demote(ctx context.Context, m catalog.Mirror) (finish func(*catalog.Mirror), err error) {
+	// Volumes come first: one that has clients refuses, and then those of the other media are not disturbed.
+	_, err = eachMedium(m, func(i int32) (held, error) {
+		if rec, err := g.member(ctx, m, int(i)); err != nil || rec.Kind != catalog.KindVolume {
+			return nil, err
+		}
+		return g.step(ctx, m, &atollv1.StepMirrorRequest{Index: i})
+	})
+	if err != nil {
+		return nil, err
+	}
 	all, err := g.align(ctx, m)
 	if err != nil {
 		return nil, err
@@ -218,7 +228,7 @@ func (g *Manager) ResyncMirror(ctx context.Context, r *atollv1.ResyncMirrorReque
 // the name of the versions.
 func (g *Manager) keep(ctx context.Context, m catalog.Mirror) (string, error) {
 	current := m.Current()
-	name := fmt.Sprintf("diverged-%s-%.4s", current.Time.UTC().Format("20060102-150405"), current.ID)
+	name := keptName(current.Time, current.ID)
 	_, err := eachMedium(m, func(i int32) (held, error) {
 		return g.step(ctx, m, &atollv1.StepMirrorRequest{Index: i, Keep: current.ID, KeepAs: name})
 	})

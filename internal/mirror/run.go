@@ -161,13 +161,21 @@ func (g *Manager) tend(ctx context.Context, m catalog.Mirror) (time.Duration, er
 func (g *Manager) tidy(ctx context.Context, m catalog.Mirror) error {
 	all, err := g.align(ctx, m)
 	current := m.Current().ID
-	if err != nil || current == "" || !slices.ContainsFunc(all, func(have held) bool { return have.number(current) == 0 }) {
+	if err != nil || !slices.ContainsFunc(all, func(have held) bool { return have.number(current) == 0 }) {
 		return err
 	}
+	whole := wholeSnapshots(all)
+	if current == "" && (m.Role != catalog.MirrorFollower || len(whole) == 0) {
+		return nil
+	}
 	_, err = g.cat.UpdateMirror(ctx, m, func(now *catalog.Mirror) error {
-		if now.Current().ID == current && now.Role == m.Role {
-			now.Snapshots, now.Pending = wholeSnapshots(all), nil
+		if now.Current().ID != current || now.Role != m.Role {
+			return nil
 		}
+		if now.Snapshots = whole; requirePending(*now, now.Current().ID) == nil { // it has just arrived
+			now.Copied, now.Bytes = now.Pending.Time, pendingBytes(*now)
+		}
+		now.Pending = nil
 		return nil
 	})
 	return err

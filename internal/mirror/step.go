@@ -122,6 +122,9 @@ func (g *Manager) stepHere(ctx context.Context, o *mediaset.Handle, r *atollv1.S
 	if err != nil {
 		return err
 	}
+	if err := keepForgotten(ctx, m, o); err != nil {
+		return err
+	}
 	switch {
 	case r.Receive != "":
 		if have.number(r.Receive) != 0 {
@@ -153,10 +156,8 @@ func (g *Manager) stepHere(ctx context.Context, o *mediaset.Handle, r *atollv1.S
 
 // applyRole does to a medium's working state what the mirror's role asks for. It may be repeated.
 func (g *Manager) applyRole(ctx context.Context, m catalog.Mirror, o *mediaset.Handle, have held) error {
-	if m.Role == catalog.MirrorPromoting || m.Role == catalog.MirrorRemoving && m.Discard { // MR4
-		if err := g.media.DiscardReceived(ctx, o, m.VersionOf(m.Current(), o.ID)); err != nil {
-			return err
-		}
+	if err := g.discardReceived(ctx, m, o, have); err != nil {
+		return err
 	}
 	switch m.Role {
 	case catalog.MirrorSource, catalog.MirrorRemoving:
@@ -165,7 +166,9 @@ func (g *Manager) applyRole(ctx context.Context, m catalog.Mirror, o *mediaset.H
 		if err := g.media.MakeMirrored(ctx, o, m.Name); err != nil || have.number(m.Pending.ID) != 0 {
 			return err
 		}
-		_, err := o.Backup(ctx, volume.BackupOptions{Memo: memo(m), Protected: true, Flags: medium.FlagInternal, Props: mediaset.SnapshotProps(o.Medium.Info(), m.Pending.ID)})
+		props := mediaset.SnapshotProps(o.Medium.Info(), m.Pending.ID)
+		props[propDemoted] = "true"
+		_, err := o.Backup(ctx, volume.BackupOptions{Memo: memo(m), Protected: true, Flags: medium.FlagInternal, Props: props})
 		return err
 	}
 	return nil

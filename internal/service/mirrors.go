@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -60,6 +61,16 @@ func (b *Backend) refuseInMirror(rec catalog.Medium) error {
 	if m, ok := b.cat.State().MirrorOf(rec.ID); ok && m.Role != catalog.MirrorRemoving {
 		return api.WithHint(fmt.Errorf("%s belongs to mirror %q: %w", mediaset.Called(rec), m.Name, atoll.ErrBusy),
 			fmt.Sprintf("an administrator ends the mirror with %q", "atoll mirror rm "+m.Name))
+	}
+	return nil
+}
+
+// createVersion keeps users from making the hidden versions of mirrors, which only a mirror deletes.
+func (rights) createVersion(_ context.Context, q *atollv1.CreateVersionRequest) error {
+	for key := range q.Properties {
+		if strings.HasPrefix(key, "atoll.mirror-") {
+			return fmt.Errorf("property %.64q is for mirrors: %w", key, atoll.ErrDenied)
+		}
 	}
 	return nil
 }

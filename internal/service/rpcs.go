@@ -82,7 +82,7 @@ func allRPCs() []rpc {
 		{procedure: rpcs.VolumeServiceAttachVolumeProcedure, who: owner, medium: "name", primary: (*Backend).findVolume},
 		{procedure: rpcs.VolumeServiceFenceVolumeProcedure, who: owner, medium: "name", primary: (*Backend).findVolume},
 
-		{procedure: rpcs.VersionServiceCreateVersionProcedure, who: owner, medium: "media"}, // it may involve several primaries (groups.go)
+		{procedure: rpcs.VersionServiceCreateVersionProcedure, who: owner, medium: "media", rule: rule(rights.createVersion)}, // it may involve several primaries (groups.go)
 		{procedure: rpcs.VersionServiceHoldGroupProcedure, who: admins},
 		{procedure: rpcs.VersionServiceSettleGroupProcedure, who: admins},
 		{procedure: rpcs.VersionServiceListVersionsProcedure, who: owner, medium: "name", primary: find((*Backend).findWithVersions)},
