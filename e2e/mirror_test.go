@@ -186,10 +186,11 @@ func (s *site) isReadOnly() {
 	for _, args := range [][]string{
 		{"backup", "disk"}, {"backup", "files", "db0"}, {"volume", "resize", "disk", "1G"}, {"restore", "disk@1"}, {"restore", "files@1"},
 		{"volume", "import", export, "disk", "--overwrite"}, {"db", "import", dump, "db0", "--overwrite"},
-		{"rbd", "snap", "create", "disk@x"}, {"rbd", "image-meta", "set", "disk", "k", "v"},
 	} {
 		s.refuses("is a mirror", args...)
 	}
+	s.refuses("atoll mirror promote shop", "rbd", "snap", "create", "disk@x")
+	s.refuses("atoll mirror promote shop", "rbd", "image-meta", "set", "disk", "k", "v")
 	s.refuses("read-only", "cp", dump, "files:/x")
 	s.refuses("atoll mirror rm shop", "rm", "files")
 	s.check(os.Remove(export))
@@ -247,7 +248,7 @@ func TestMirror(t *testing.T) {
 	east.atoll("remote", "add", "west", "atoll://"+west.link.addr, "--credentials-file", filepath.Join(west.data, "credential"))
 
 	t.Log("the first copy is cut, and the follower crashes")
-	west.refuses("at least", "mirror", "create", "shop", "east")
+	west.refuses("MEDIUM...", "mirror", "create", "shop", "east")
 	west.refuses("10s", "mirror", "create", "shop", "east", "disk", "--interval", "9s")
 	west.refuses(`"none"`, "mirror", "create", "shop", "east", "disk", "none")
 	east.link.limit.Store(16 << 20)

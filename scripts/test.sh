@@ -29,7 +29,7 @@ short() {
 long='TestCluster|TestDiffChain|TestDemoFaults|TestDemoCorrupt|TestSwappedAddresses|TestGuestBlockdev|TestHistoryFound'
 long+='|TestThreeControllers|TestLostShardsAreRebuilt|TestDemoAllFull|TestBrokenConnections|TestMountsFollowFileSystem|TestFenceOutlivesRestart'
 long+='|TestGuestPowerCut|TestGuestDetectsLies|TestControllersComeAndGo|TestMountOutlivesPrimary'
-long+='|TestFieldExpiryAcrossReleases|TestKillDuringSwap|TestSwapBesideRelease'
+long+='|TestFieldExpiryAcrossReleases|TestKillDuringSwap|TestSwapBesideRelease|TestMirror'
 
 # all runs every package. Flags are passed on.
 all() {

@@ -920,7 +920,7 @@ func (c *conn) flushall(tx *db.Tx, a [][]byte) {
 			if errors.As(err, &there) && !relayed {
 				err = there.flush(ctx, guest{User: user, DB: name, Proto: 2})
 			}
-			if err == nil && o.DB != nil && o.DB != s.empty && o.Writer {
+			if err == nil && o.DB != nil && o.DB != s.empty && (o.Writer || o.DB.ReadOnly()) { // a mirror refuses
 				_, err = o.DB.Clear(ctx)
 			}
 			if err != nil && failed == nil {
