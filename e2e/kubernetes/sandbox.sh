@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Usage: sandbox.sh LOGS COMMAND...
 # Runs COMMAND as process 1 of new PID, network, UTS, IPC and cgroup namespaces, with a read-only
-# root, and removes what it leaves: processes, mounts, loop devices and cgroups. Only the
-# directory LOGS stays writable. $SANDBOX is a directory in memory.
+# root, and removes what it leaves: processes, mounts, loop devices and cgroups. The directory
+# LOGS stays writable, and $SANDBOX is a directory in memory. The kernel may load modules by itself:
+# veth, bridge, nf_tables, overlay and those of file systems.
 set -euo pipefail
 
 # supervise runs in a session and a mount namespace of its own. It gets SIGTERM when its
@@ -12,6 +13,7 @@ supervise() {
   shift
   mount --bind "$logs" "$logs"
   for dir in /run /var/lib /var/log; do mount -t tmpfs -o mode=755 sandbox $dir; done
+  [ ! -d /lib/modules ] || mount -t tmpfs sandbox /lib/modules # or the driver would load nbd
   mount -o remount,bind,ro /
   mount -o remount,bind,ro /dev
   SANDBOX=$(mktemp -d /run/atoll-k8s.XXXXXX)
@@ -63,13 +65,13 @@ make_cgroups() {
 # clean_up relies on this process keeping the mounts. If a FUSE server were their last user, its
 # exit would flush a file system to itself, and never end.
 clean_up() {
-  local status=$? source target device dir
+  local status=$? source target dir
   set +e
   trap '' TERM PIPE
   [ -z "$child" ] || { kill -KILL "$child" && wait "$child"; } 2>/dev/null
   # A writer to a frozen file system cannot be killed.
   while read -r source target _; do
-    [[ $source == /dev/loop* && $target == "$SANDBOX"/* ]] && fsfreeze --unfreeze "$target" 2>/dev/null
+    [[ $source =~ ^/dev/(loop|nbd) && $target == "$SANDBOX"/* ]] && fsfreeze --unfreeze "$target" 2>/dev/null
   done <"$SANDBOX/host-proc/self/mounts"
   for dir in "${cgroups[@]}"; do
     for _ in {1..600}; do
@@ -80,10 +82,19 @@ clean_up() {
     echo "processes are left in the cgroup ${dir#"$SANDBOX"/host-cgroup/}" >&2
     status=1
   done
-  for device in /sys/block/loop*; do
-    [[ $(cat "$device/loop/backing_file" 2>/dev/null) == "$SANDBOX"/* ]] && losetup --detach "/dev/${device##*/}"
-  done
+  detach_loops "$SANDBOX/*"
   exit $status
+}
+
+# detach_loops detaches the loop devices whose file matches a pattern, and first those on top of them.
+detach_loops() {
+  local device
+  for device in /sys/block/loop*; do
+    # shellcheck disable=SC2053 # it is a pattern
+    [[ $(cat "$device/loop/backing_file" 2>/dev/null) == $1 ]] || continue
+    detach_loops "/dev/${device##*/}"
+    losetup --detach "/dev/${device##*/}"
+  done
 }
 
 # init is process 1.

@@ -432,7 +432,7 @@ func driverAlone(c cluster) {
 		return err
 	})
 	const password = "only for this test"
-	c.run(password, append(root, "user", "add", "kubernetes", "--directory", "kubernetes")...)
+	c.run(password, append(root, "user", "add", "kubernetes", "--directory", "kubernetes", "--strict")...)
 	c.kubectl("-n", namespace, "create", "secret", "generic", "atoll-driver", "--from-literal", "password="+password, "--from-literal", "ca.crt="+ca)
 	c.helm("--set", "server.enabled=false,external.server=https://"+nodeAddress+":7400")
 	c.components(allPods - 3)

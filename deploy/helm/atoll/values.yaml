@@ -50,7 +50,7 @@ driver:
   # The Secret with that user's "password" and the cluster's "ca.crt". With servers, the chart fills it.
   secret: atoll-driver
   kubeletDir: /var/lib/kubelet
-  # How long a node must have been disconnected from a volume before another node may take it.
+  # How long a node must have been disconnected from a volume before another node may take it; at most 1m.
   fenceAfter: 20s
   # kubelet applies a pod's fsGroup to ext4 and XFS, and never walks a shared file system.
   fsGroupPolicy: ReadWriteOnceWithFSType
