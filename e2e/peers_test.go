@@ -29,7 +29,7 @@ func newPeerCluster(t *testing.T) *peerCluster {
 	for i := range 3 {
 		name := fmt.Sprintf("server%d", i)
 		s := newServer(t, "--nbd", "none", "--spare", "0", "--host", name, "--advertise", name, "--peer-secret-file", dir+"/secret")
-		s.program = dir + "/atoll"
+		s.program, s.env = dir+"/atoll", append(s.env, "ATOLL_RUNTIME_DIR="+s.dir+"/run")
 		s.args = append(s.args, "--disk", s.dir+"/disk")
 		c.all, peers = append(c.all, s), append(peers, fmt.Sprintf("%s:%d", name, s.port))
 	}

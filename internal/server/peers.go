@@ -30,7 +30,9 @@ const (
 func StartAndWait(ctx context.Context, cfg *Config, o Options) (*Server, error) {
 	for {
 		s, err := Start(ctx, cfg, o)
-		if len(cfg.Peers) == 0 || ctx.Err() != nil || !member.Unreached(err) && !errors.Is(err, atoll.ErrUnavailable) {
+		// Fenced: the session expired during the start, as when the quorum comes and goes.
+		transient := member.Unreached(err) || errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrFenced)
+		if len(cfg.Peers) == 0 || ctx.Err() != nil || !transient {
 			return s, err
 		}
 		o.Log.Warn("cluster unavailable; starting again", "err", err)
