@@ -345,7 +345,7 @@ func loseFirstServer(c cluster) {
 	c.eventually(threeControllers)
 	for _, lost := range nodes {
 		c.eventually(func() error {
-			_, err := atoll("node", "remove", fmt.Sprint(lost), "--yes")
+			_, err := atoll("node", "remove", fmt.Sprint(lost))
 			return err
 		})
 	}
