@@ -7,7 +7,7 @@ version_schema: none
 release: "1"
 section: admin
 priority: optional
-maintainer: The Atoll authors <atollstore@users.noreply.github.com>
+maintainer: The Atoll authors
 homepage: https://github.com/atollstore/atoll
 license: Apache-2.0
 description: |-

@@ -153,7 +153,9 @@ func TestImage(t *testing.T) {
 	contains(t, strings.Join(strings.Fields(readFile(t, bundle, "config.json")), ""), `"args":["/usr/bin/atoll","server"]`)
 	root := bundle + "/rootfs"
 	checkVersion(t, "chroot", root, "/usr/bin/atoll")
-	run(t, "chroot", root, "/usr/bin/env", "-i", "PATH=/usr/sbin:/usr/bin", "sh", "-exc", `cd /tmp
+	// A container's runtime provides /proc and /dev/null.
+	const enter = `mount -t proc proc "$0/proc"; : >"$0/dev/null"; mount --bind /dev/null "$0/dev/null"; exec chroot "$0" "$@"`
+	run(t, "unshare", "--mount", "--pid", "--fork", "sh", "-ec", enter, root, "/usr/bin/env", "-i", "PATH=/usr/sbin:/usr/bin", "sh", "-exc", `cd /tmp
 		truncate -s 64M ext4; mkfs.ext4 -q ext4; e2fsck -fy ext4; resize2fs ext4 128M; [ "$(blkid -p -o value -s TYPE ext4)" = ext4 ]
 		truncate -s 300M xfs; mkfs.xfs -q xfs; xfs_repair -n xfs; xfs_growfs -V; mount -V`)
 	contains(t, readFile(t, root, "etc/ssl/certs/ca-certificates.crt"), "-----END CERTIFICATE-----\n-----BEGIN CERTIFICATE-----")

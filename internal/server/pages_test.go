@@ -12,7 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/medium/volume"
-	"github.com/atollstore/atoll/internal/settings"
+	mediasettings "github.com/atollstore/atoll/internal/settings"
 )
 
 // Raw pages of a file system go into a new and into an existing one. Clients see only whole versions.
@@ -88,7 +88,7 @@ func TestRawPages(t *testing.T) {
 
 	fresh := catalog.Medium{Name: "new", Owner: catalog.Root}
 	ok(nil, s.volumes.Incomplete(&fresh, pages.Layout(), "a test"))
-	ok(nil, settings.Create(&fresh, settings.Settings{}, nil))
+	ok(nil, mediasettings.Create(&fresh, mediasettings.Settings{}, nil))
 	fresh, err = medium.Create(ctx, s.volumes.MediumOptions(), fresh)
 	ok(fresh, err)
 	ok(nil, write(fresh, mediaset.WriteOptions{}, false).Flush(ctx))
