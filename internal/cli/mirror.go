@@ -170,7 +170,7 @@ func (a *App) mirrorSet() *cobra.Command {
 func (a *App) mirrorDemote() *cobra.Command {
 	return &cobra.Command{
 		Use:   "demote MIRROR",
-		Short: "Make the source's media read-only, so that the other cluster can take over",
+		Short: "Make the source read-only, so that the follower can take over",
 		Long: `Make the media read-only here, with all that was written to them. Volumes must
 have no clients. This cluster follows the other once that is promoted.`,
 		Args: exactArgs(1, mirrorArg),

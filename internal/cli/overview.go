@@ -43,9 +43,9 @@ Usage: atoll COMMAND [NAME[@VERSION]] [flags]
 `)
 	list("server", "status", "volume", "fs", "db")
 	b.WriteString("\nFor a medium of any kind:\n")
-	list("ls", "info", "backup", "versions", "restore", "clone", "rm", "remote")
+	list("ls", "info", "backup", "versions", "restore", "clone", "rm")
 	b.WriteString(`
-atoll help commands    the rest (cp, mount, trash, node, user, ...) and flags
+atoll help commands    the rest (cp, mount, remote, node, user, ...) and flags
 atoll COMMAND --help   details and examples
 `)
 	return b.String()
