@@ -18,14 +18,14 @@ import (
 )
 
 // A writer counts through the media of a mirror: round n fills a stripe of the volume "first" with n,
-// then adds n to a key of the database, then fills a stripe of "last". So one moment has
-// first >= key >= last >= first-1, and each volume has exactly the newest rounds.
+// then adds n to a key of the database, then fills a stripe of "second". So one moment has
+// first >= key >= second >= first-1, and each volume has exactly the newest rounds.
 const (
 	mirrorStripes     = 32
 	mirrorStripeBytes = 256 << 10
 )
 
-var mirrorMedia = []string{"first", database, "last"}
+var mirrorMedia = []string{"first", database, "second"}
 
 // newSite makes a cluster of three controllers in a world that has others.
 func newSite(t *testing.T, w *World, name string) *Cluster {
@@ -57,7 +57,9 @@ func insist(t *testing.T, c *Cluster, args ...string) (out string) {
 	tries := 0
 	_, err := Eventually(t.Context(), healLimit, strings.Join(args, " "), func(ctx context.Context) (err error) {
 		tries++
-		out, err = c.Servers[tries%len(c.Servers)].Atoll(ctx, args...)
+		if out, err = c.Servers[tries%len(c.Servers)].Atoll(ctx, args...); err != nil && tries%20 == 1 {
+			t.Log(err)
+		}
 		return err
 	})
 	must(t, err)
@@ -105,7 +107,7 @@ func writeRound(ctx context.Context, c *Cluster, s *Server, n uint64) error {
 	if err := r.redis().ZAdd(ctx, "rounds", redis.Z{Score: float64(n), Member: n}).Err(); err != nil {
 		return err
 	}
-	return fill("last")
+	return fill("second")
 }
 
 // startWriter writes the rounds after acked. stop returns when a whole round is done.
@@ -166,7 +168,7 @@ func mirroredRound(ctx context.Context, c *Cluster, s *Server) (uint64, error) {
 	var before, after struct{ Mirrors []struct{ Snapshot string } }
 	err := s.Ask(ctx, &before, "mirror", "ls", "all")
 	first, err1 := volumeRound(ctx, c, s, "first")
-	last, err2 := volumeRound(ctx, c, s, "last")
+	last, err2 := volumeRound(ctx, c, s, "second")
 	if err := errors.Join(err, err1, err2, s.Ask(ctx, &after, "mirror", "ls", "all")); err != nil {
 		return 0, err
 	}
@@ -216,7 +218,7 @@ func TestMirrorAcrossHosts(t *testing.T) {
 	addRemote(t, west, east, "east")
 	addRemote(t, east, west, "west")
 	insist(t, east, "volume", "create", "first", "8M")
-	insist(t, east, "volume", "create", "last", "8M")
+	insist(t, east, "volume", "create", "second", "8M")
 	insist(t, east, "db", "create", database)
 	insist(t, west, append([]string{"mirror", "create", "all", "east", "--interval", "10s"}, mirrorMedia...)...)
 
