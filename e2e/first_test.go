@@ -234,7 +234,7 @@ func TestSettings(t *testing.T) {
 				t.Errorf("%s lacks %s:\n%s", what, w, text)
 			}
 		}
-		if strings.Contains(text, "secret") {
+		if strings.Contains(strings.ReplaceAll(text, "peer-secret-file", ""), "secret") {
 			t.Errorf("%s shows the token", what)
 		}
 	}

@@ -213,7 +213,7 @@ func TestRBDCommands(t *testing.T) {
 		{"export a", 22, "", "rbd: path was not specified\n"},
 		{"merge-diff DIR/x", 22, "", "rbd: second diff was not specified\n"},
 		{"create b --size 12x", 1, "", "rbd: the argument for option '--size' is invalid\n"},
-		{"mirror image enable a", 95, "", "rbd: this is not done here: (95) Operation not supported\n  → versions are shipped with export-diff and import-diff\n"},
+		{"mirror image enable a", 95, "", "rbd: this is not done here: (95) Operation not supported\n  → between two Atoll clusters: atoll mirror\n"},
 		{"mv c d --no-progress", 0, "", ""},
 		{"mv c d", 2, "", "rbd: rename error: (2) No such file or directory\n"},
 		{"trash mv d", 0, "", ""},

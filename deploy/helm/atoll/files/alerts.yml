@@ -43,6 +43,13 @@ groups:
         annotations:
           summary: Less than 10% of the capacity is free.
           description: Delete volumes or versions, or add nodes. At 95 % writes slow down, then they are refused.
+      - alert: AtollCopyOverdue
+        expr: max by (remote) (atoll_remote_overdue_media) > 0
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: The copies of {{ $value }} media at the remote {{ $labels.remote }} are overdue.
+          description: '"atoll remote status" names them and tells why.'
       - alert: AtollDiskErrors
         expr: increase(atoll_node_io_errors_total[1h]) > 0
         labels: {severity: ticket}
