@@ -21,7 +21,7 @@ func TestTableFits(t *testing.T) {
 				fixed += s.Limit()
 			}
 		}
-		if fixed > p.usable*4/5 || heapLimit(memory)+programBytes != memory {
+		if fixed+p.Share(Imports).Ceiling() > p.usable || heapLimit(memory)+programBytes != memory {
 			t.Errorf("%d MiB: %d for requests and buffers, %d usable, %d of heap", memory/mib, fixed/mib, p.usable/mib, heapLimit(memory)/mib)
 		}
 	}

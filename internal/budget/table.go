@@ -67,7 +67,7 @@ func table() []row {
 		{Inodes, cache, 10},
 		{SegmentIndexes, cache, 20},
 		// Records that imports sort. They leave only as more arrive, so this is what the rest leaves in any case.
-		{Imports, cache, 20},
+		{Imports, cache, 12},
 	}
 }
 

@@ -145,7 +145,7 @@ func (a *App) rotateKeyCommand() *cobra.Command {
 of all media with it. No data is rewritten. Beforehand, put the new key on the
 first line of every server's file and keep the present one below it. If the
 command is interrupted, the cluster finishes the rotation.`,
-		Example: "  atoll encryption rotate\n  atoll cluster backup /backup/atoll.meta",
+		Example: "  atoll encryption rotate",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
