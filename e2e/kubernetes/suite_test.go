@@ -380,6 +380,7 @@ func nothingMounted() error {
 
 // noMedia reports what a cluster still stores.
 func noMedia(atoll func(...string) (string, error)) error {
+	_, _ = atoll("rmdir", "kubernetes/.snapshots") // the driver keeps this directory; if it is not empty, it is listed below
 	for _, command := range [][]string{{"ls", "-q", "kubernetes"}, {"trash", "ls", "-q"}} {
 		if out, err := atoll(command...); err != nil || out != "" {
 			return errors.Join(fmt.Errorf("atoll %s: %s", command, out), err)
