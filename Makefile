@@ -24,6 +24,8 @@ clients:          ## the client commands for macOS and Windows, in bin/SYSTEM-AR
 
 install:          ## bin/atoll with its unit, mount helpers, man pages and completions, into DESTDIR and PREFIX
 	@{ [ -n "$$SUDO_USER" ] && [ -x bin/atoll ]; } || $(MAKE) --no-print-directory build  # sudo installs what its user built
+	@if [ -n "$$(find go.mod cmd internal web python -type f -newer bin/atoll ! -name '*.pyc' -print -quit)" ]; then \
+	  echo 'install: bin/atoll is older than its sources; run "make build" first' >&2; exit 1; fi
 	DESTDIR='$(DESTDIR)' PREFIX='$(PREFIX)' bash scripts/install.sh bin/atoll
 
 dist:             ## archives, packages, images, the wheel and checksums, in bin/dist; DIST_TARGETS and DIST_FORMATS select
@@ -33,7 +35,7 @@ image: build      ## the container image of bin/atoll, as bin/atoll.oci.tar; IMA
 	@GO=$(GO) VERSION='$(VERSION)' bash scripts/image.sh bin/atoll bin/atoll.oci.tar $(IMAGE)
 
 test-dist:        ## install this machine's part of "dist" on clean Debian hosts, and follow the manual there (needs root)
-	@bash scripts/packages.sh iproute2 mmdebstrap python3-venv rpm umoci
+	@bash scripts/packages.sh iproute2 mmdebstrap python3-venv rpm skopeo umoci
 	@$(MAKE) --no-print-directory dist DIST_TARGETS=linux-$$($(GO) env GOHOSTARCH) DIST_FORMATS=
 	ATOLL_DIST='$(CURDIR)/bin/dist' $(GO) test -vet=off -count=1 -timeout 1h -v ./e2e/dist
 

@@ -59,6 +59,8 @@ for target in "${targets[@]}"; do
   done
   if wanted image; then bash scripts/image.sh "bin/$target/atoll" "$out/atoll-$number-$target.oci.tar" ${IMAGE:+"$IMAGE"} >/dev/null; fi
 done
+images=("$out"/*-linux-*.oci.tar)
+if [ ${#images[@]} -gt 1 ]; then bash scripts/image-index.sh "$out/atoll-$number-linux.oci.tar" "${images[@]}"; fi
 if wanted wheel; then "$native" python --wheel --dir "$out" >/dev/null; fi
 cd "$out"
 sha256sum -- * >"$work/SHA256SUMS"

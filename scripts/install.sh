@@ -40,3 +40,8 @@ install -D -m 644 -t "$share/atoll" "$repo/deploy/packaging/atoll.toml"
 install -D -m 644 -t "$share/atoll/prometheus" "$repo"/deploy/prometheus/*
 install -D -m 644 -t "$share/atoll/grafana" "$repo"/deploy/grafana/*
 install -D -m 644 "$repo/LICENSE" "$share/doc/atoll/copyright"
+
+# A restart must use the new unit. It also decides what outlives the server that stops.
+if [ -z "${DESTDIR:-}" ] && [ -d /run/systemd/system ] && [ "$(id -u)" = 0 ]; then
+  systemctl daemon-reload
+fi

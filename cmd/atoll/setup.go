@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/pelletier/go-toml/v2"
@@ -70,7 +69,7 @@ to a cluster, change its settings in the file.`,
 			if os.Getuid() != 0 {
 				return api.WithHint(fmt.Errorf("writing %s needs root: %w", serviceConfig, atoll.ErrDenied), "use sudo")
 			}
-			s := service{configPath: serviceConfig, defaultData: settings.Lookup("data").DefValue, run: runSystemdTool, out: cmd.OutOrStdout()}
+			s := service{configPath: serviceConfig, defaultData: settings.Lookup("data").DefValue, run: runSystemdTool, check: checkMachine, out: cmd.OutOrStdout()}
 			return s.setUp(cmd.Context(), cfg, text)
 		},
 	}
@@ -166,6 +165,7 @@ type service struct {
 	configPath  string
 	defaultData string
 	run         func(ctx context.Context, program string, args ...string) (output string, err error)
+	check       func(*server.Config) error
 	out         io.Writer
 }
 
@@ -214,7 +214,7 @@ func (s service) writeConfig(cfg *server.Config, text []byte) error {
 			return api.WithHint(fmt.Errorf("this machine's server already belongs to a cluster, with its data in %s: %w", dir, atoll.ErrExist), edit)
 		}
 	}
-	if err := checkLocal(cfg.Listen); err != nil {
+	if err := s.check(cfg); err != nil {
 		return err
 	}
 	if err = os.MkdirAll(filepath.Dir(s.configPath), 0o755); err == nil {
@@ -226,25 +226,10 @@ func (s service) writeConfig(cfg *server.Config, text []byte) error {
 	return nil
 }
 
-// checkLocal refuses an address that this machine does not have. It binds a port of the
-// kernel's choice and accepts no connection.
-func checkLocal(addr string) error {
-	name, _, _ := net.SplitHostPort(addr)
-	l, err := net.Listen("tcp", net.JoinHostPort(name, "0"))
-	if errors.Is(err, syscall.EADDRNOTAVAIL) {
-		return api.WithHint(fmt.Errorf("--listen: %s is not an address of this machine: %w", name, atoll.ErrInvalid), `"ip address" lists them`)
-	}
-	if err != nil {
-		return fmt.Errorf("--listen: %v: %w", err, atoll.ErrInvalid)
-	}
-	return l.Close()
-}
-
 // start returns when the server is ready, or with the server's own error. It stops a service
 // that would retry for ever, unless that was enabled before.
 func (s service) start(ctx context.Context) error {
 	since := fmt.Sprintf("--since=@%.6f", float64(time.Now().UnixMicro())/1e6)
-	_, _ = s.run(ctx, "systemctl", "reset-failed", serviceUnit) // of the limit on starts; fails if there is nothing to reset
 	_, err := s.run(ctx, "systemctl", "start", serviceUnit)
 	if err == nil {
 		return nil

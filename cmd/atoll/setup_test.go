@@ -107,6 +107,7 @@ func (f *fakeSystemd) run(_ context.Context, program string, args ...string) (st
 func TestSetupRepeated(t *testing.T) {
 	data, systemd := t.TempDir(), &fakeSystemd{failure: "the token is not valid"}
 	s := service{configPath: filepath.Join(t.TempDir(), "atoll", "atoll.toml"), defaultData: t.TempDir(), run: systemd.run, out: io.Discard}
+	s.check = func(*server.Config) error { return nil } // the default ports may be in use
 	setUp := func(args ...string) error {
 		cfg, text, err := setupConfig(serverFlags(t, append([]string{"--listen", "127.0.0.1", "--data", data}, args...)...))
 		if err != nil {

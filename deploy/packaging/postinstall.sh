@@ -2,7 +2,7 @@
 # Starts nothing: a first start without settings would create a cluster of its
 # own. Restarts nothing either: servers must restart one at a time.
 set -e
-[ -d /run/systemd/system ] || exit 0
+[ -d /run/systemd/system ] && [ "${1:-}" != abort-remove ] || exit 0
 systemctl daemon-reload || true
 if systemctl is-active --quiet atoll.service; then
   echo 'The Atoll server still runs the previous binary. When the cluster is healthy: systemctl restart atoll'

@@ -3,6 +3,17 @@
 set -e
 case $1 in
 remove | 0)
+  # Without a server these would hang and lose unflushed writes, and no program would be left to end them.
+  used=$(
+    grep -s ' fuse\.atoll ' /proc/self/mounts | cut -d ' ' -f 2
+    for record in /run/atoll/attach/*.json; do
+      [ ! -e "$record" ] || basename "$record" .json | tr % /
+    done
+  )
+  if [ -n "$used" ]; then
+    printf 'Atoll is in use on this machine:\n%s\nRun "atoll umount DIR" and "atoll volume detach NAME" first.\n' "$used" >&2
+    exit 1
+  fi
   if [ -d /run/systemd/system ]; then
     systemctl stop atoll.service
   fi

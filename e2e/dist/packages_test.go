@@ -110,7 +110,8 @@ func TestDebKeepsData(t *testing.T) {
 	}
 	contains(t, h.run("sudo systemctl is-enabled atoll; sudo systemctl restart atoll; sudo atoll status -o json"), distVersion(t))
 	contains(t, h.run(read), "kept")
-	contains(t, h.run("sudo mount -t atoll notes /srv; sudo cat /srv/a.txt; sudo umount /srv"), "kept")
+	contains(t, h.run("sudo mount -t atoll notes /srv; sudo cat /srv/a.txt"), "kept")
+	contains(t, h.run("! sudo apt-get --yes remove atoll 2>&1; sudo cat /srv/a.txt; sudo umount /srv"), "in use on this machine:\n/srv\n", "kept")
 
 	for _, verb := range []string{"remove", "purge"} {
 		h.run("sudo apt-get --yes " + verb + " atoll")
@@ -162,4 +163,19 @@ func TestImage(t *testing.T) {
 	for name := range strings.FieldsSeq(run(t, "ls", root+"/var/lib/dpkg/status.d") + " atoll") {
 		readFile(t, root, "usr/share/doc", name, "copyright")
 	}
+}
+
+// skopeo finds each architecture's image in the combined archive, and copies all of it.
+func TestImageIndex(t *testing.T) {
+	images, _ := filepath.Glob(filepath.Join(distDir(t), "atoll-*-linux-*.oci.tar"))
+	combined := filepath.Join(t.TempDir(), "all.oci.tar")
+	run(t, append([]string{"bash", repo + "/scripts/image-index.sh", combined}, images...)...)
+	for _, image := range images {
+		arch := strings.TrimSuffix(image[strings.LastIndex(image, "-")+1:], ".oci.tar")
+		config := func(archive string) string {
+			return run(t, "skopeo", "--override-arch", arch, "inspect", "--config", "oci-archive:"+archive)
+		}
+		contains(t, config(combined), `"architecture": "`+arch+`"`, config(image))
+	}
+	run(t, "skopeo", "copy", "--quiet", "--all", "oci-archive:"+combined, "dir:"+t.TempDir())
 }
