@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"os"
 	"time"
@@ -52,7 +51,7 @@ func (s *Server) serveAPI(context.Context, context.Context) error {
 func (s *Server) serveHTTP(l *listen.Listener, h http.Handler) {
 	srv := &http.Server{
 		Handler: h, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 64 << 10,
-		ConnState: l.ConnState, ConnContext: l.ConnContext, ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
+		ConnState: l.ConnState, ConnContext: l.ConnContext, ErrorLog: newHTTPLog(s.log),
 	}
 	s.https = append(s.https, srv)
 	s.wg.Go(func() {
