@@ -42,6 +42,7 @@ var formats = []struct{ title, file string }{
 	{"NBD: attachments", "internal/gateway/nbd/attachment.go"},
 	{"Servers: the history of load and capacity", "internal/history/format.go"},
 	{"Remotes: copies in an object store", "internal/remote/format.go"},
+	{"Remotes: the description of a copy", "internal/offsite/metadata.go"},
 	{"Catalog: keys and values", "internal/catalog/format.go"},
 	{"Catalog: backups", "internal/catalog/backup.go"},
 }

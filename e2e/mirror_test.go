@@ -81,9 +81,9 @@ type site struct {
 
 const siteDiskBytes = 32 << 20
 
-func newSite(t *testing.T) *site {
+func newSite(t *testing.T, flags ...string) *site {
 	addr := fmt.Sprintf("127.0.0.1:%d", freePorts(t, 1))
-	s := &site{server: startServer(t, "--redis", addr, "--replicas", "1")}
+	s := &site{server: startServer(t, append([]string{"--redis", addr, "--replicas", "1"}, flags...)...)}
 	s.link, s.redis = newMeteredLink(t, s.api()), redis.NewClient(&redis.Options{Addr: addr, ReadTimeout: patience})
 	t.Cleanup(func() { s.redis.Close() })
 	return s

@@ -30,7 +30,7 @@ long='TestCluster|TestDiffChain|TestDemoFaults|TestDemoCorrupt|TestSwappedAddres
 long+='|TestThreeControllers|TestLostShardsAreRebuilt|TestDemoAllFull|TestBrokenConnections|TestMountsFollowFileSystem|TestFenceOutlivesRestart'
 long+='|TestGuestPowerCut|TestGuestDetectsLies|TestControllersComeAndGo|TestMountOutlivesPrimary'
 long+='|TestPeers|TestFieldExpiryAcrossReleases|TestKillDuringSwap|TestSwapBesideRelease|TestMirror'
-long+='|TestEncryptedDisksTellNothing|TestEncryptionLifeCycle'
+long+='|TestEncryptedDisksTellNothing|TestEncryptionLifeCycle|TestMirrorEncryption'
 long+='|TestDamageToEveryObject|TestRemoteDrill|TestCallsSurviveBeingCutShort|TestFileDiff'
 
 # all runs every package. Flags are passed on.

@@ -13,6 +13,7 @@ const (
 	MiMeiAnonymous Name = "mimei-anonymous"
 	HTTP           Name = "http"
 	Remotes        Name = "remotes"
+	Mirrors        Name = "mirrors"
 
 	WriteCache Name = "write-cache"
 	ReadAhead  Name = "read-ahead"
@@ -53,7 +54,8 @@ func table() []row {
 		{MiMei, requests, 8},
 		{MiMeiAnonymous, requests, 3}, // large requests without a user's session
 		{HTTP, requests, 6},
-		{Remotes, requests, 8}, // pages on their way to or from a store or another cluster
+		{Remotes, requests, 5}, // pages on their way to or from a store
+		{Mirrors, requests, 3}, // the same for another cluster
 
 		{WriteCache, buffers, 12}, // of volumes and file systems
 		{ReadAhead, buffers, 4},

@@ -50,6 +50,8 @@ type Mirror struct {
 	Snapshots []MirrorSnapshot `json:"snapshots,omitempty"`
 	// Pending is the snapshot that is being made or received.
 	Pending *PendingSnapshot `json:"pending,omitempty"`
+	// Full says that a follower is to fetch all of the next snapshot, and not only the differences.
+	Full bool `json:"full,omitempty"`
 
 	// Diverged says that the current snapshot has changes that the source lacks. Kept is the ID of
 	// a snapshot that the operator has had saved, and that the source's may replace.

@@ -51,6 +51,8 @@ type RemoteJob struct {
 
 	Done  int64 `json:"done,omitempty"` // bytes
 	Total int64 `json:"total,omitempty"`
+	// Position is up to where a restore's medium has the copy's pages, durably.
+	Position string `json:"position,omitempty"`
 
 	Ended time.Time `json:"ended,omitzero"`
 	// Bytes is what it has sent, read or freed, and Notes what else there is to report.

@@ -202,6 +202,13 @@ command again to remove it. An interrupted run continues where it stopped.`,
 						fmt.Fprintf(a.Out, "%s is encrypted\n", name)
 						return
 					}
+					if m := mirrorOf(ctx, c, name); m.GetRole() == "follower" {
+						fmt.Fprintf(a.Out, "what %s receives is encrypted, but its older data are plaintext\n", name)
+						a.Hint(`run "atoll mirror sync %s --full", delete its versions if it has any, then run this command again`, m.Name)
+						return
+					} else if m != nil {
+						defer a.Hint(`mirror %s keeps one until you run "atoll mirror sync %[1]s" in the follower`, m.Name)
+					}
 					fmt.Fprintf(a.Out, "%s is encrypted, but older versions still hold plaintext\n", name)
 					a.Hint("delete those (atoll versions %s) and encrypt their clones, then run this command again", name)
 				})

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -63,6 +64,7 @@ with "atoll remote add". All media of a mirror are always of the same moment.`,
 	client.DurationVar(cmd.Flags(), &interval, "interval", time.Minute, "how often to fetch the changes; at least 10s")
 	cmd.Flags().StringVar(&req.Directory, "into", "", "put the new media into this directory")
 	cmd.Flags().StringVar(&req.Redundancy, "redundancy", "", "of the new media: replicas=N or ec=K+M")
+	cmd.Flags().BoolVar(&req.Unencrypted, "unencrypted", false, "store encrypted media as plaintext if this cluster has no key")
 	return cmd
 }
 
@@ -82,6 +84,20 @@ func (a *App) mirrorList() *cobra.Command {
 			})
 		},
 	}
+}
+
+// mirrorOf returns the mirror that a medium belongs to, or nil if there is none or the user may not know.
+func mirrorOf(ctx context.Context, c *api.Client, medium string) *atollv1.Mirror {
+	r, err := c.Mirrors.ListMirrors(ctx, connect.NewRequest(&atollv1.ListMirrorsRequest{}))
+	if err != nil {
+		return nil
+	}
+	for _, m := range r.Msg.Mirrors {
+		if slices.Contains(m.Media, medium) {
+			return m
+		}
+	}
+	return nil
 }
 
 func (a *App) printMirrors(all []*atollv1.Mirror) {
@@ -137,16 +153,21 @@ func (a *App) printSynced(m *atollv1.Mirror) {
 }
 
 func (a *App) mirrorSync() *cobra.Command {
-	return &cobra.Command{
+	req := &atollv1.SyncMirrorRequest{}
+	cmd := &cobra.Command{
 		Use:   "sync MIRROR",
 		Short: "Fetch the source's changes now, and wait for them",
 		Long: `Return when this cluster, the follower, has every write that the source
 acknowledged before the command. If you interrupt it, the transfer goes on.`,
 		Args: exactArgs(1, mirrorArg),
 		RunE: a.mirrorAction(func(ctx context.Context, c *api.Client, name string) (*connect.Response[atollv1.Mirror], error) {
-			return c.Mirrors.SyncMirror(ctx, connect.NewRequest(&atollv1.SyncMirrorRequest{Name: name}))
+			req.Name = name
+			return c.Mirrors.SyncMirror(ctx, connect.NewRequest(req))
 		}, a.printSynced),
 	}
+	cmd.Flags().BoolVar(&req.Restart, "restart", false, "give up the snapshot that is being fetched, for a new one")
+	cmd.Flags().BoolVar(&req.Full, "full", false, "restart, and fetch all data instead of the changes")
+	return cmd
 }
 
 func (a *App) mirrorSet() *cobra.Command {

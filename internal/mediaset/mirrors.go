@@ -203,6 +203,7 @@ func (v *Set) MakeWritable(ctx context.Context, o *Handle) error {
 		v.Drop(o) // the next open goes by the record
 		return err
 	}
+	o.Medium.NoteRecord(ctx) // with the former record, the next transfer would discard clients' writes
 	v.resume(ctx, o)
 	return nil
 }

@@ -214,6 +214,17 @@ func (w *PageWriter) Zero(ctx context.Context, off, n int64) error {
 // Flush makes what was written durable, for a writer that resumes.
 func (w *PageWriter) Flush(ctx context.Context) error { return w.o.Volume.Flush(ctx) }
 
+// Allocated returns how many bytes are not holes. It reads the whole map.
+func (w *PageWriter) Allocated(ctx context.Context) (bytes int64, err error) {
+	err = w.o.Volume.Extents(ctx, 0, w.layout.Size, func(n int64, hole bool) bool {
+		if !hole {
+			bytes += n
+		}
+		return true
+	})
+	return bytes, err
+}
+
 // Commit makes a version of the pages and checks that it opens. Unless the medium is a mirror, they
 // are also its working state from then on, and clients are admitted. It ends the writer; after an
 // error it has aborted, unless the error says that the outcome is unknown.
@@ -241,6 +252,7 @@ func (w *PageWriter) Commit(ctx context.Context, opts volume.BackupOptions) (med
 		v.Drop(o) // the next open goes by the record
 		return medium.Version{}, fmt.Errorf("it is not known whether %s has the new version: %v: %w", Called(o.Medium.Info()), err, atoll.ErrUnavailable)
 	}
+	o.Medium.NoteRecord(ctx) // with the former record, a restore would resume over clients' writes
 	v.resume(ctx, o)
 	return version, nil
 }

@@ -14,6 +14,9 @@ import (
 // keyTries bounds how often a medium's key is drawn again because the cluster's has changed.
 const keyTries = 3
 
+// Encrypts reports whether new media get a key, or else cannot be created.
+func (o Options) Encrypts() bool { return o.Keys != nil || o.Catalog.State().Encryption.Key != "" }
+
 // withNewKey calls record with a new key for a medium, or with none if neither the cluster
 // nor this process has one. It fails rather than leave the key out in any other case.
 func (o Options) withNewKey(ctx context.Context, id atoll.MediumID, record func(crypt.Wrapped) error) (err error) {

@@ -92,6 +92,16 @@ func (m *Medium) writeNote(ctx context.Context) error {
 	return m.note(err)
 }
 
+// NoteRecord repeats the medium's record in the log now, so that a catalog that is restored from
+// a backup learns of its last change. If that fails, a note follows the next append.
+func (m *Medium) NoteRecord(ctx context.Context) {
+	h := m.own.head()
+	if _, err := m.appendOwn(ctx, catalog.Hot, kindNote, uint64(h.Epoch), encodeNote(&h, m.noted(h))); m.note(err) != nil {
+		m.lanes[catalog.Hot].rolled.Store(m.appended.Load())
+		m.kick(m.keeps)
+	}
+}
+
 // tailLacksNote reports whether the newest segment of the hot lane was written to and has
 // no note. That is so when the last append caused a roll, and Find would then not learn
 // whose medium this is. A segment that is sealed counts only if no note was written at all.

@@ -51,7 +51,13 @@ func (g *Manager) CreateMirror(ctx context.Context, r *atollv1.CreateMirrorReque
 		return nil, err
 	}
 	m.ID, m.Peer = shared.Id, p.remote.Identity
-	if m, err = g.createFollower(ctx, m, names, policy, shared.Media); err != nil {
+	if !r.Unencrypted {
+		err = g.refusePlaintext(r, shared.Media)
+	}
+	if err == nil {
+		m, err = g.createFollower(ctx, m, names, policy, shared.Media)
+	}
+	if err != nil {
 		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoLimit)
 		defer cancel()
 		if _, gone := g.find(undo, m.Name, m.ID); errors.Is(gone, atoll.ErrNotExist) { // else another command has created it
@@ -60,6 +66,16 @@ func (g *Manager) CreateMirror(ctx context.Context, r *atollv1.CreateMirrorReque
 		return nil, err
 	}
 	return g.describe(ctx, m)
+}
+
+// refusePlaintext refuses media that the source encrypts, if this cluster would not.
+func (g *Manager) refusePlaintext(r *atollv1.CreateMirrorRequest, media []*atollv1.MirrorMedium) error {
+	i := slices.IndexFunc(media, (*atollv1.MirrorMedium).GetEncrypted)
+	if i < 0 || i >= len(r.Media) || g.media.MediumOptions().Encrypts() {
+		return nil
+	}
+	return api.WithHint(fmt.Errorf("%q is encrypted in remote %q, and this cluster has no key: %w", r.Media[i], r.Remote, atoll.ErrInvalid),
+		"start this cluster's servers with --key-file, or pass --unencrypted to store the mirror as plaintext")
 }
 
 // checkNew checks what both clusters are told of a new mirror.
@@ -156,7 +172,7 @@ func (g *Manager) createFollower(ctx context.Context, m catalog.Mirror, names []
 		undo, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoLimit)
 		defer cancel()
 		for _, rec := range recs[:created] {
-			_, failed := g.opts.Control.DeleteVolume(undo, &atollv1.DeleteVolumeRequest{Name: rec.Name, Now: true})
+			_, failed := g.opts.Control.DeleteVolume(undo, &atollv1.DeleteVolumeRequest{Name: rec.Name, Id: rec.ID.String(), Now: true})
 			err = errors.Join(err, failed)
 		}
 	}
@@ -201,6 +217,7 @@ func (g *Manager) ShareMirror(ctx context.Context, r *atollv1.ShareMirrorRequest
 		m.Media = append(m.Media, rec.ID)
 		out.Media = append(out.Media, &atollv1.MirrorMedium{
 			Layout: layoutMessage(g.media.LayoutOf(rec)), Owner: rec.Owner, Description: s.Description, Cache: string(s.Cache), Properties: props,
+			Encrypted: rec.Encrypted(),
 		})
 	}
 	if old, err := g.cat.Mirror(ctx, m.Name); err == nil && old.Peer == m.Peer && old.Role == m.Role && slices.Equal(old.Media, m.Media) {
@@ -289,7 +306,7 @@ func (g *Manager) remove(ctx context.Context, m catalog.Mirror) error {
 			err = nil
 		case err != nil:
 		case m.Discard && m.Current().ID == "" && mediaset.Mirrored(rec): // it never had a whole version
-			_, err = g.opts.Control.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: rec.Name})
+			_, err = g.opts.Control.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: rec.Name, Id: rec.ID.String()})
 		default:
 			_, err = g.step(ctx, m, &atollv1.StepMirrorRequest{Index: int32(i)})
 		}

@@ -14,8 +14,8 @@
 //
 //	MR1  A snapshot enters the record only when every medium has its version, durably. Its ID is in
 //	    the record, as the pending one, before the first of them is made.
-//	MR2  A source makes a snapshot only when the follower has its newest, and drops only those older
-//	    than one that the follower has. So they always have one in common, and few exist.
+//	MR2  A source makes a snapshot only when the follower has its newest or gives that up, and keeps the
+//	    newest one that the follower has. So they always have one in common, and few exist.
 //	MR3  A follower replaces its current snapshot only by one that grew from the same bytes, or after
 //	    the operator has had it saved as visible versions.
 //	MR4  A follower's working states are reset to its current snapshot before they become writable.
@@ -24,5 +24,5 @@
 //	    had ceased to be one, and had no snapshot that this one lacks.
 //	MR6  Progress counts only from the medium's newest primary that has begun to receive.
 //	MR7  A record that is behind its media, after a restore of the catalog, neither makes a part of a
-//	    transfer writable nor discards a demoted source's last writes (marks.go).
+//	    transfer writable nor discards what clients wrote before a demotion (marks.go) or after a promotion.
 package mirror

@@ -20,8 +20,14 @@ const maxRounds = 8
 // SyncMirror implements api.Mirrors.
 func (g *Manager) SyncMirror(ctx context.Context, r *atollv1.SyncMirrorRequest) (*atollv1.Mirror, error) {
 	m, err := g.find(ctx, r.Name, "")
+	if err == nil && r.Full {
+		m, err = g.cat.UpdateMirror(ctx, m, func(m *catalog.Mirror) error {
+			m.Full = true
+			return requireFollower(*m)
+		})
+	}
 	if err == nil {
-		err = g.sync(ctx, m)
+		err = g.sync(ctx, m, r.Restart || r.Full)
 	}
 	if err != nil {
 		return nil, err
@@ -30,14 +36,15 @@ func (g *Manager) SyncMirror(ctx context.Context, r *atollv1.SyncMirrorRequest) 
 }
 
 // sync brings a follower up to date with all that the other cluster had when it was called, and records the outcome.
-func (g *Manager) sync(ctx context.Context, m catalog.Mirror) error {
+// With restart it does not wait for a snapshot that the source has made before.
+func (g *Manager) sync(ctx context.Context, m catalog.Mirror, restart bool) error {
 	if err := requireFollower(m); err != nil {
 		return err
 	}
 	p, err := g.peerOf(m)
 	if err == nil {
 		defer p.close()
-		err = g.catchUp(ctx, m, p)
+		err = g.catchUp(ctx, m, p, restart)
 	}
 	g.recordOutcome(ctx, m, err)
 	return err
@@ -63,30 +70,40 @@ func (g *Manager) recordOutcome(ctx context.Context, m catalog.Mirror, outcome e
 	}
 }
 
-func (g *Manager) catchUp(ctx context.Context, m catalog.Mirror, p *peer) (err error) {
-	for range maxRounds {
+func (g *Manager) catchUp(ctx context.Context, m catalog.Mirror, p *peer, restart bool) (err error) {
+	for round := range maxRounds {
 		if m, err = g.find(ctx, m.Name, m.ID); err != nil {
 			return err
 		}
 		if err := requireFollower(m); err != nil {
 			return err
 		}
-		offer, err := p.exchange(ctx, m, true)
+		offer, err := p.exchange(ctx, m, &atollv1.ExchangeMirrorRequest{Advance: true, Restart: restart})
+		if errors.Is(err, atoll.ErrConflict) && round < maxRounds/2 { // another server has asked at the same time
+			continue
+		}
 		if err != nil {
 			return err
 		}
+		restart = false
 		if !worthReceiving(m, offer) {
 			return nil
 		}
 		if err := g.accept(ctx, m, offer); err != nil {
-			// Another server may have received it, or a later one.
-			if now, _ := g.find(ctx, m.Name, m.ID); now.ID != m.ID || now.Current().ID == m.Current().ID {
+			now, _ := g.find(ctx, m.Name, m.ID)
+			if now.ID != m.ID {
+				return err
+			}
+			if other := pendingID(now); other != "" && other != offer.Newest && !now.Diverged && round < maxRounds/2 {
+				continue // another server has begun another snapshot
+			}
+			if now.Current().ID == m.Current().ID { // else another server has received it, or a later one
 				return err
 			}
 		}
 		if offer.Fresh { // else the next round says it
 			if m, err = g.find(ctx, m.Name, m.ID); err == nil {
-				_, err = p.exchange(ctx, m, false) // so that the source drops the base
+				_, err = p.exchange(ctx, m, &atollv1.ExchangeMirrorRequest{}) // so that the source drops the base
 			}
 			return err
 		}
@@ -94,9 +111,16 @@ func (g *Manager) catchUp(ctx context.Context, m catalog.Mirror, p *peer) (err e
 	return fmt.Errorf("mirror %q keeps changing: %w", m.Name, atoll.ErrConflict)
 }
 
-// exchange tells the other cluster which snapshots this one has.
-func (p *peer) exchange(ctx context.Context, m catalog.Mirror, advance bool) (*atollv1.ExchangeMirrorResponse, error) {
-	q := &atollv1.ExchangeMirrorRequest{Name: m.Name, Id: m.ID, Advance: advance, Interval: durationpb.New(m.Interval)}
+func pendingID(m catalog.Mirror) string {
+	if m.Pending == nil {
+		return ""
+	}
+	return m.Pending.ID
+}
+
+// exchange completes q with the snapshots that this cluster has, and sends it to the other one.
+func (p *peer) exchange(ctx context.Context, m catalog.Mirror, q *atollv1.ExchangeMirrorRequest) (*atollv1.ExchangeMirrorResponse, error) {
+	q.Name, q.Id, q.Interval = m.Name, m.ID, durationpb.New(m.Interval)
 	for _, s := range m.Snapshots {
 		q.Have = append(q.Have, s.ID)
 	}
@@ -130,8 +154,11 @@ func (g *Manager) accept(ctx context.Context, m catalog.Mirror, offer *atollv1.E
 			return fmt.Errorf("mirror %q has changed meanwhile: %w", m.Name, atoll.ErrConflict)
 		}
 		now.Diverged = diverged && now.Kept != now.Current().ID // MR3
-		if resumes := now.Pending != nil && now.Pending.ID == offer.Newest && now.Pending.Base == offer.Base; !resumes && !now.Diverged {
-			now.Pending = &catalog.PendingSnapshot{ID: offer.Newest, Time: offer.Time.AsTime(), Base: offer.Base, Progress: make([]catalog.MirrorProgress, len(now.Media))}
+		if resumes := pendingID(*now) == offer.Newest && (now.Pending.Base == offer.Base || now.Pending.Base == ""); !resumes && !now.Diverged {
+			now.Pending = &catalog.PendingSnapshot{ID: offer.Newest, Time: offer.Time.AsTime(), Progress: make([]catalog.MirrorProgress, len(now.Media))}
+			if !now.Full {
+				now.Pending.Base = offer.Base
+			}
 		}
 		diverged = now.Diverged
 		return requireFollower(*now)
@@ -141,6 +168,11 @@ func (g *Manager) accept(ctx context.Context, m catalog.Mirror, offer *atollv1.E
 	}
 	if diverged {
 		return errDiverged(m)
+	}
+	if former := pendingID(m); former != "" && former != offer.Newest { // what has arrived of it may take the space
+		if _, err := g.align(ctx, m); err != nil {
+			return err
+		}
 	}
 	versions, err := eachMedium(m, func(i int32) (uint64, error) {
 		for {
@@ -158,6 +190,7 @@ func (g *Manager) accept(ctx context.Context, m catalog.Mirror, offer *atollv1.E
 			return err
 		}
 		now.Snapshots = []catalog.MirrorSnapshot{{ID: offer.Newest, Time: now.Pending.Time, Versions: versions}}
+		now.Full = now.Full && now.Pending.Base != ""
 		now.Copied, now.Bytes, now.Pending, now.Kept = now.Pending.Time, pendingBytes(*now), nil, ""
 		return nil
 	})

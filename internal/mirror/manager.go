@@ -19,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/qos"
 	"github.com/atollstore/atoll/internal/route"
 )
 
@@ -44,6 +45,8 @@ type Options struct {
 	Router  *route.Router
 	Control Control
 	Memory  *budget.Pool
+	// Background paces the reading of pages for a follower.
+	Background *qos.Background
 	// Session returns the server's present session.
 	Session func() *catalog.Session
 	// Leads reports whether this server is the elected controller.
@@ -74,7 +77,15 @@ var _ api.Mirrors = (*Manager)(nil)
 
 // New returns a manager that does not follow yet.
 func New(o Options) *Manager {
-	g := &Manager{opts: o, cat: o.Catalog, media: o.Media, log: o.Log, receivers: make(chan struct{}, maxReceivers)}
+	g := newCaller()
+	g.opts, g.cat, g.media, g.log = o, o.Catalog, o.Media, o.Log
+	g.receivers = make(chan struct{}, receiversIn(o.Memory.Share(budget.Mirrors).Ceiling()))
+	return g
+}
+
+// newCaller returns a Manager that can only connect to other clusters.
+func newCaller() *Manager {
+	g := &Manager{}
 	g.mu.answered, g.mu.paidUpTo = map[string]int{}, map[string]time.Time{}
 	return g
 }

@@ -11,11 +11,13 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/encoding/protodelim"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 )
 
@@ -213,9 +215,36 @@ func TestBadRemotes(t *testing.T) {
 		if err := os.WriteFile(file, []byte(c.login+"\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		_, err := New(Options{}).connect(catalog.Remote{Name: "east", Address: c.address, CredentialsFile: file})
+		_, err := newCaller().connect(catalog.Remote{Name: "east", Address: c.address, CredentialsFile: file})
 		if !errors.Is(err, atoll.ErrInvalid) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%v: %v", c, err)
 		}
+	}
+}
+
+// The other cluster may run another release. The golden file is a stream of pages: each message
+// in binary protobuf behind its length.
+func TestPagesGolden(t *testing.T) {
+	version := image{data: bytes.Repeat([]byte("page"), page), changes: []*atollv1.Extent{{Length: page, Zero: true}, {Offset: 2 * page, Length: page}}}
+	layout := mediaset.Layout{Kind: catalog.KindDB, Size: 4 * page, Level: 5, Keyspace: "typed", ImageSize: "16000"}
+	var sent bytes.Buffer
+	send := func(m *atollv1.GetMirrorPagesResponse) error {
+		_, err := protodelim.MarshalTo(&sent, m)
+		return err
+	}
+	if err := errors.Join(send(&atollv1.GetMirrorPagesResponse{Layout: layoutMessage(layout)}), sendChanges(t.Context(), version, 0, send)); err != nil {
+		t.Fatal(err)
+	}
+	golden, err := os.ReadFile("testdata/pages-1.bin")
+	if err != nil || !bytes.Equal(sent.Bytes(), golden) {
+		t.Fatalf("sent %x, want %x: %v", sent.Bytes(), golden, err)
+	}
+	var first, batch atollv1.GetMirrorPagesResponse
+	in := bytes.NewReader(golden)
+	if err := errors.Join(protodelim.UnmarshalFrom(in, &first), protodelim.UnmarshalFrom(in, &batch)); err != nil {
+		t.Fatal(err)
+	}
+	if end, err := checkBatch(&batch, 0, layout.Size); err != nil || end != 3*page || !batch.Done || layoutOf(first.Layout) != layout {
+		t.Errorf("read %v, and pages up to %d: %v", first.Layout, end, err)
 	}
 }

@@ -199,7 +199,7 @@ func (p *peer) identity(ctx context.Context) (id string, err error) {
 
 // Identify logs in at a remote that is another cluster, and returns its ID.
 func Identify(ctx context.Context, cat *catalog.Catalog, r catalog.Remote) (string, error) {
-	p, err := New(Options{}).connect(r)
+	p, err := newCaller().connect(r)
 	if err != nil {
 		return "", err
 	}

@@ -19,19 +19,24 @@ import (
 )
 
 const (
-	// maxReceivers is how many media a server receives at once. They leave a third of the smallest
-	// memory share to senders, so two clusters that follow each other cannot block each other.
+	// maxReceivers is how many media a server receives at once, if its memory allows.
 	maxReceivers = 3
 	// receiveBytes is what one of them holds: a message as it came, as it was decoded, and in the log.
 	receiveBytes = 3 * batchBytes
+	// sendBytes is what a sender holds: the pages, and the message that is made of them.
+	sendBytes = 2 * batchBytes
 	// receiveTime is how long one step receives. Then it records its progress and lets others have a turn.
 	receiveTime = 15 * time.Second
 )
 
+// receiversIn returns how many receivers fit into a memory share. They leave enough for a sender,
+// so two clusters that follow each other cannot block each other.
+func receiversIn(share int64) int64 { return min(max((share-sendBytes)/receiveBytes, 1), maxReceivers) }
+
 // receive writes part of the pending snapshot to a medium, and makes its version once it has all.
 func (g *Manager) receive(ctx context.Context, m catalog.Mirror, index int, o *mediaset.Handle) error {
 	pending := *m.Pending
-	claim := g.opts.Memory.Share(budget.Remotes).Claim()
+	claim := g.opts.Memory.Share(budget.Mirrors).Claim()
 	defer claim.Release()
 	if err := claim.Wait(ctx, receiveBytes); err != nil {
 		return err
@@ -209,7 +214,7 @@ func (in *pageStream) copyTo(ctx context.Context, w *mediaset.PageWriter, at *ca
 			return w.WriteAt(ctx, data, e.Offset)
 		})
 		if errors.Is(err, atoll.ErrNoSpace) {
-			err = api.WithHint(err, "free space in this cluster, or raise the quota; the mirror keeps its current snapshot and then resumes")
+			err = api.WithHint(err, `free space in this cluster or raise the quota, and the mirror resumes; or delete data at the source and run "atoll mirror sync" with --restart`)
 		}
 		if err != nil {
 			return false, err

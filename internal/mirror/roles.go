@@ -19,7 +19,7 @@ const changeLimit = 10 * time.Minute
 // setRole gives a record a role, and ends all that belonged to the former one.
 func setRole(m *catalog.Mirror, role catalog.MirrorRole) {
 	m.Role, m.Since, m.Command, m.Process = role, time.Now().UTC(), "", atoll.UUID{}
-	m.Pending, m.Diverged, m.Error, m.Hint = nil, false, "", ""
+	m.Pending, m.Full, m.Diverged, m.Error, m.Hint = nil, false, false, "", ""
 }
 
 // formerRole is the role to which one that lasts for a command goes back if that fails.
@@ -155,7 +155,7 @@ func (g *Manager) promote(ctx context.Context, m catalog.Mirror, force bool) (er
 			return err
 		}
 		if m.Role == catalog.MirrorFollower {
-			if err := g.sync(ctx, m); err != nil {
+			if err := g.sync(ctx, m, false); err != nil {
 				return err
 			}
 		}
@@ -208,10 +208,10 @@ func (g *Manager) ResyncMirror(ctx context.Context, r *atollv1.ResyncMirrorReque
 		return nil, err
 	}
 	out := &atollv1.ResyncMirrorResponse{}
-	if err = g.sync(ctx, m); err != nil { // which finds out whether it has diverged
+	if err = g.sync(ctx, m, false); err != nil { // which finds out whether it has diverged
 		if now, _ := g.find(ctx, m.Name, m.ID); now.Diverged {
 			if out.Kept, err = g.keep(ctx, now); err == nil {
-				err = g.sync(ctx, now)
+				err = g.sync(ctx, now, false)
 			}
 		}
 	}

@@ -99,7 +99,7 @@ func roleOf(m catalog.Mirror) string { return fmt.Sprint(m.Role, m.Since, m.Inte
 func (g *Manager) contact(ctx context.Context, m catalog.Mirror) (time.Duration, error) {
 	switch m.Role {
 	case catalog.MirrorFollower:
-		return m.Interval, g.sync(ctx, m)
+		return m.Interval, g.sync(ctx, m, false)
 	case catalog.MirrorSource:
 		if _, ok := remoteOf(g.cat.State(), m); ok {
 			err := g.checkFollower(ctx, m)

@@ -17,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/qos"
 )
 
 // Two clusters speak the MirrorService of the control API, in binary protobuf over TLS, which also
@@ -42,8 +43,8 @@ const (
 	batchExtents = 1024
 	// parallelIO is how many extents of a message are read or written at once.
 	parallelIO = 16
-	// maxSnapshots bounds the snapshots of a record. Only demoting again and again, while the other
-	// cluster is away, makes so many.
+	// maxSnapshots bounds the snapshots of a record. Only demoting again and again while the other
+	// cluster is away, or restarting again and again, makes so many.
 	maxSnapshots = 4
 )
 
@@ -91,7 +92,7 @@ func (g *Manager) ExchangeMirror(ctx context.Context, r *atollv1.ExchangeMirrorR
 		if interval := r.Interval.AsDuration(); m.Role == catalog.MirrorSource && checkInterval(interval) == nil {
 			m.Interval = interval
 		}
-		if out.Fresh = r.Advance && m.Role == catalog.MirrorSource && m.Current().ID == out.Base; out.Fresh { // MR2
+		if out.Fresh = r.Advance && m.Role == catalog.MirrorSource && (r.Restart || m.Current().ID == out.Base); out.Fresh { // MR2
 			m.Pending = &catalog.PendingSnapshot{ID: id, Time: time.Now().UTC()}
 		}
 		return nil
@@ -170,9 +171,9 @@ func (g *Manager) GetMirrorPages(ctx context.Context, r *atollv1.GetMirrorPagesR
 	if err != nil {
 		return err
 	}
-	claim := g.opts.Memory.Share(budget.Remotes).Claim()
+	claim := g.opts.Memory.Share(budget.Mirrors).Claim()
 	defer claim.Release()
-	if err := claim.Wait(ctx, 2*batchBytes); err != nil { // the pages, and the message that is made of them
+	if err := claim.Wait(ctx, sendBytes); err != nil {
 		return err
 	}
 	pages, err := g.readPages(ctx, m, int(r.Index), r.Snapshot, r.Base)
@@ -183,7 +184,7 @@ func (g *Manager) GetMirrorPages(ctx context.Context, r *atollv1.GetMirrorPagesR
 	if err := send(&atollv1.GetMirrorPagesResponse{Layout: layoutMessage(pages.Layout())}); err != nil {
 		return err
 	}
-	return sendChanges(ctx, pages, r.Offset, send)
+	return sendChanges(qos.WithPacer(ctx, g.opts.Background), pages, r.Offset, send)
 }
 
 // pageSource is the part of a mediaset.PageReader that a stream needs.
@@ -201,6 +202,9 @@ func sendChanges(ctx context.Context, pages pageSource, from int64, send func(*a
 	flush := func(done bool) error {
 		batch := &atollv1.GetMirrorPagesResponse{Extents: extents, Data: buf.Bytes()[:size], Done: done}
 		extents, size = nil, 0
+		if err := qos.Pace(ctx, len(batch.Data)); err != nil {
+			return err
+		}
 		err := eachExtent(batch, func(e *atollv1.Extent, data []byte) error {
 			if e.Zero {
 				return nil

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/atoll"
@@ -134,7 +135,8 @@ func (g *Manager) stepHere(ctx context.Context, o *mediaset.Handle, r *atollv1.S
 			return err
 		}
 		if !mediaset.Mirrored(o.Medium.Info()) {
-			return fmt.Errorf("%s is writable, though its mirror follows: %w", mediaset.Called(o.Medium.Info()), atoll.ErrConflict)
+			return api.WithHint(fmt.Errorf("%s is writable, though its mirror follows: %w", mediaset.Called(o.Medium.Info()), atoll.ErrConflict),
+				fmt.Sprintf("restored metadata have forgotten a promotion: repeat %q", "atoll mirror promote "+m.Name+" --force"))
 		}
 		return g.receive(ctx, m, int(r.Index), o)
 	case r.Keep != "":

@@ -14,6 +14,25 @@ import (
 	"github.com/atollstore/atoll/internal/settings"
 )
 
+// The metadata of a reference are JSON. Fields that are empty are left out, and unknown ones ignored.
+//
+//	format                       1; a reader refuses a higher one
+//	name, owner                  of the medium when it was copied
+//	layout                       {kind, size, level, keyspace, imageSize}: "volume", "fs" or "db"; bytes
+//	                             of the volume that it lies in; the cluster's format level; a database's
+//	                             keyspace; an image's exact size in decimal
+//	version, versionName, memo   the version's number, name and memo
+//	group                        the same in versions that were taken together
+//	used                         bytes of the pages that are not holes
+//	scheduled                    retention may delete the copy
+//	redundancy, cache, schedule  as the commands take them
+//	encrypted                    the cluster encrypted the medium at rest
+//	description, properties      a text, and an object of texts
+//	quota, limits                bytes; {rate, burst, seconds} by the name of each limit
+//
+// A reference's medium is CLUSTER/MEDIUM, both by their ids, and its version is NUMBER/TIME, in
+// nanoseconds since 1970.
+
 // metadataFormat is the newest format of Metadata that this program knows.
 const metadataFormat = 1
 
@@ -36,6 +55,7 @@ type Metadata struct {
 	// Redundancy is empty where nobody chose it, and the cluster was too small for the default.
 	Redundancy  string            `json:"redundancy,omitempty"`
 	Cache       string            `json:"cache,omitempty"`
+	Encrypted   bool              `json:"encrypted,omitempty"` // at rest
 	Description string            `json:"description,omitempty"`
 	Quota       int64             `json:"quota,omitempty"`
 	Schedule    string            `json:"schedule,omitempty"`
@@ -55,7 +75,7 @@ func metadataOf(rec catalog.Medium, version medium.Version, layout mediaset.Layo
 	m := Metadata{
 		Format: metadataFormat, Name: rec.Name, Owner: rec.Owner, Layout: layout,
 		Version: version.Number, VersionName: version.Name, Memo: version.Memo, Group: version.Props["group"], Used: version.Used,
-		Cache: string(s.Cache), Description: s.Description, Quota: s.Quota, Schedule: s.Schedule,
+		Cache: string(s.Cache), Encrypted: rec.Encrypted(), Description: s.Description, Quota: s.Quota, Schedule: s.Schedule,
 		Limits: map[string]Limit{}, Properties: settings.Properties(rec),
 	}
 	if s.Redundancy.Origin != catalog.OriginFewNodes {

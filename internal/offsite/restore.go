@@ -15,8 +15,11 @@ import (
 	"github.com/atollstore/atoll/internal/settings"
 )
 
+// saveEvery is how often a restore flushes its medium and records its position.
+const saveEvery = 5 * time.Second
+
 // restore fills an incomplete medium from a copy, and gives it the settings that would have been
-// in the way. Another attempt starts from the beginning.
+// in the way. Another attempt resumes.
 func (r *Runner) restore(ctx context.Context, store *Store, j *job) error {
 	rec, err := r.liveMedium(ctx, j)
 	if err != nil {
@@ -45,7 +48,8 @@ func (r *Runner) restore(ctx context.Context, store *Store, j *job) error {
 }
 
 func (r *Runner) fill(ctx context.Context, store *Store, j *job, rec catalog.Medium, c Copy) error {
-	pages, err := r.opts.Media.WritePages(ctx, rec, c.Meta.Layout, mediaset.WriteOptions{})
+	// The medium was made for this job, so whatever it holds is of this copy.
+	pages, err := r.opts.Media.WritePages(ctx, rec, c.Meta.Layout, mediaset.WriteOptions{Resume: true})
 	if errors.Is(err, mediaset.ErrMoved) {
 		return fmt.Errorf("%v: %w", err, atoll.ErrBusy) // its primary makes the next attempt
 	}
@@ -59,12 +63,53 @@ func (r *Runner) fill(ctx context.Context, store *Store, j *job, rec catalog.Med
 	if err := r.deleteVersions(ctx, rec); err != nil {
 		return err
 	}
-	if err := store.Restore(ctx, c.ID, pages, remote.RestoreOptions{Progress: j.progress}); err != nil {
+	resumed, err := restorePages(ctx, store, c.ID, pages, remote.RestoreOptions{Progress: j.progress, Resume: j.Position}, func(position string) error {
+		_, err := r.update(ctx, j.RemoteJob, func(rec *catalog.RemoteJob) { rec.Position = position })
 		return err
+	})
+	if err != nil {
+		return err
+	}
+	if resumed > 0 {
+		j.note("resumed after %s", atoll.FormatSize(resumed))
 	}
 	memo := fmt.Sprintf("%s of %s from remote %s", c.Label(), c.Time.UTC().Format(time.RFC3339), j.Remote)
 	_, err = pages.Commit(ctx, volume.BackupOptions{Name: c.Meta.VersionName, Memo: memo})
 	return err
+}
+
+// pageSink is the part of a mediaset.PageWriter that a restore writes to.
+type pageSink interface {
+	remote.Sink
+	Flush(context.Context) error
+	Allocated(context.Context) (int64, error)
+}
+
+// restorePages writes a copy's pages, and has save record positions that are durable. It returns
+// how many bytes it did not have to write again.
+func restorePages(ctx context.Context, store *Store, id string, pages pageSink, o remote.RestoreOptions, save func(position string) error) (int64, error) {
+	var saved time.Time
+	o.Reached = func(ctx context.Context, position string) error {
+		if time.Since(saved) < saveEvery {
+			return nil
+		}
+		if err := pages.Flush(ctx); err != nil {
+			return err
+		}
+		saved = time.Now()
+		return save(position)
+	}
+	result, err := store.Restore(ctx, id, pages, o)
+	if err != nil || result.Resumed == 0 {
+		return 0, err
+	}
+	// A forced recovery can take flushed pages from a medium. No page of a copy is a hole, so that shows.
+	if have, err := pages.Allocated(ctx); err != nil || have == result.Bytes {
+		return result.Resumed, err
+	}
+	o.Resume = ""
+	_, err = store.Restore(ctx, id, pages, o)
+	return 0, err
 }
 
 // deleteVersions deletes the version of an attempt that died in its commit. Its name would be in the way.
@@ -88,6 +133,6 @@ func (r *Runner) removeIncomplete(ctx context.Context, j *job) error {
 	if err != nil || settings.Incomplete.Of(rec) == "" {
 		return err
 	}
-	_, err = r.opts.Control.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: rec.Name, Now: true})
+	_, err = r.opts.Control.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: rec.Name, Id: rec.ID.String(), Now: true})
 	return err
 }

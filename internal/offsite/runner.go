@@ -75,7 +75,7 @@ type Runner struct {
 
 // NewRunner returns a runner that does not run yet.
 func NewRunner(o Options) *Runner {
-	usable := o.Memory.Ceiling() * 3 / 4 // mirrors need the rest
+	usable := o.Memory.Ceiling()
 	slots := min(max(usable/remote.DefaultMemory, 2), 4)
 	return &Runner{
 		opts: o, cat: o.Catalog, slots: int(slots), memory: min(max(usable/slots, remote.MinMemory), remote.DefaultMemory),

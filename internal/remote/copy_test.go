@@ -346,7 +346,8 @@ func TestBadInput(t *testing.T) {
 
 	o.Metadata = o.Metadata[1:]
 	id := must(r.Copy(ctx, v, o))(t).ID
-	wantError(t, r.Restore(ctx, id, failingSink{atoll.ErrCorrupt}, RestoreOptions{}), atoll.ErrCorrupt)
+	_, restoreErr := r.Restore(ctx, id, failingSink{atoll.ErrCorrupt}, RestoreOptions{})
+	wantError(t, restoreErr, atoll.ErrCorrupt)
 	if notes := store.names(damagePrefix); len(notes) != 0 {
 		t.Errorf("errors of the source and the sink were blamed on the store: %v", notes)
 	}

@@ -143,7 +143,7 @@ func FuzzStore(f *testing.F) {
 		}
 		r := r.on(store)
 		_, verifyErr := r.Verify(t.Context(), VerifyOptions{ReadData: true})
-		restoreErr := r.Restore(t.Context(), id, failingSink{}, RestoreOptions{})
+		_, restoreErr := r.Restore(t.Context(), id, failingSink{}, RestoreOptions{})
 		_, pruneErr := r.Prune(t.Context(), PruneOptions{})
 		for _, err := range []error{verifyErr, restoreErr, pruneErr} {
 			if err != nil {

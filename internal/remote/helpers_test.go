@@ -320,7 +320,7 @@ func (c *checker) WriteAt(_ context.Context, p []byte, off int64) error {
 // restores returns nil if a copy restores to exactly a version.
 func restores(r *Remote, id string, v *version) error {
 	c := &checker{want: v, seen: map[uint64]bool{}}
-	if err := r.Restore(context.Background(), id, c, RestoreOptions{}); err != nil {
+	if _, err := r.Restore(context.Background(), id, c, RestoreOptions{}); err != nil {
 		return err
 	}
 	for page, seed := range v.seeds {

@@ -36,7 +36,8 @@ type Source interface {
 	ReadAt(ctx context.Context, p []byte, off int64) error
 }
 
-// Sink receives a restored version. It must read as zeros at first, because holes are not written.
+// Sink receives a restored version. Holes are not written, so it must read as zeros at first,
+// but for pages of the same copy.
 type Sink interface {
 	// WriteAt stores whole pages, and must not keep p. It is called concurrently, in any order, and
 	// once for each page. The caller of Restore makes the writes durable afterwards.
@@ -106,8 +107,20 @@ type CopyResult struct {
 
 // RestoreOptions configure Remote.Restore.
 type RestoreOptions struct {
+	// Reached, if set, is called whenever the Sink has been given all pages up to a further
+	// position, never concurrently. Its error ends the restore.
+	Reached func(ctx context.Context, position string) error
+	// Resume is a position of an earlier restore of the same copy, whose pages the Sink still has.
+	// One that this program does not know counts as the beginning.
+	Resume string
 	// Progress, if set, is called now and then, never concurrently.
 	Progress func(Progress)
+}
+
+// RestoreResult describes a successful Remote.Restore.
+type RestoreResult struct {
+	// Bytes counts the pages of the copy that are not holes, and Resumed those of them that were left out.
+	Bytes, Resumed int64
 }
 
 // VerifyOptions configure Remote.Verify.

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -27,6 +28,9 @@ func TestCheckGone(t *testing.T) {
 	}
 	if _, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "parent", Now: true}); err != nil {
 		t.Fatal(err)
+	}
+	if _, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "trashed", Id: atoll.MediumID(1).String()}); !errors.Is(err, atoll.ErrConflict) {
+		t.Errorf("deleting with another medium's id: %v", err)
 	}
 	gone, err := b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "trashed"})
 	if err != nil {

@@ -69,7 +69,8 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 	s.newControl()
 	s.onStop(s.control.Backend.Close)
 	mirrors := mirror.New(mirror.Options{
-		Catalog: s.cat, Media: s.volumes, Router: s.router, Control: s.control.Backend, Memory: s.memory, Session: s.session, Leads: s.leads, Log: s.log,
+		Catalog: s.cat, Media: s.volumes, Router: s.router, Control: s.control.Backend, Memory: s.memory, Session: s.session, Leads: s.leads,
+		Background: s.users, Log: s.log,
 	})
 	s.control.Mirrors = mirrors
 	if s.opts.offline {

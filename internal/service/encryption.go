@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/crypt"
+	"github.com/atollstore/atoll/internal/mediaset"
 )
 
 // rewrapSlice is how long one call of RotateKey wraps keys.
@@ -181,12 +182,15 @@ func (b *Backend) encryptVolumeHere(ctx context.Context, rec catalog.Medium, _ *
 	if err != nil {
 		return nil, err
 	}
-	if err := b.volumes.Admit(o, ""); err != nil {
+	if err := b.volumes.AdmitToVersions(o); err != nil {
 		b.volumes.Put(o)
 		return nil, err
 	}
 	t, err := b.startTask(&task{what: "encrypt " + rec.Name, kind: "encrypt", medium: rec.Name, unit: "bytes"}, func(ctx context.Context, t *task) error {
 		defer b.volumes.Put(o)
+		if mediaset.Mirrored(o.Medium.Info()) { // the next transfer would discard what is written again
+			return o.Volume.EncryptNewWrites(ctx, o.Medium)
+		}
 		return o.Volume.Encrypt(ctx, o.Medium, inData(ctx, o, t.progress))
 	})
 	if err != nil {

@@ -45,7 +45,15 @@ func atPrimary[Q, R any](ctx context.Context, b *Backend, q *Q, local func(conte
 
 // Volume implements api.Backend.
 func (b *Backend) Volume(ctx context.Context, name string, open bool) (*atollv1.Volume, error) {
-	return atPrimary(ctx, b, &atollv1.GetVolumeRequest{Name: name, Open: open}, b.getVolumeHere)
+	v, err := atPrimary(ctx, b, &atollv1.GetVolumeRequest{Name: name, Open: open}, b.getVolumeHere)
+	if err != nil || len(v.Urls) > 0 || v.Kind != string(catalog.KindVolume) || !b.opts.Gateway {
+		return v, err
+	}
+	// The primary is no gateway, such as a leader that has opened the volume for a schedule or a mirror.
+	if rec, err := b.cat.MediumByName(ctx, v.Name); err == nil && rec.ID.String() == v.Id {
+		v.Urls = b.mediumURLs(rec, true)
+	}
+	return v, nil
 }
 
 // ResizeVolume implements api.Backend.

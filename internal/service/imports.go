@@ -30,7 +30,8 @@ func (b *Backend) findToImport(ctx context.Context, name string, r *atollv1.Begi
 // beginImportHere is BeginImport at the primary.
 func (b *Backend) beginImportHere(ctx context.Context, rec catalog.Medium, r *atollv1.BeginImportRequest) (*atollv1.BeginImportResponse, error) {
 	if !b.opts.Gateway {
-		return nil, api.WithHint(fmt.Errorf("this server has no NBD gateway, which an import needs: %w", atoll.ErrUnsupported), "use a server with the gateway role")
+		return nil, api.WithHint(fmt.Errorf("this server has no NBD gateway, which an import needs: %w", atoll.ErrUnsupported),
+			fmt.Sprintf("use a server with the gateway role; if you do, first run %q", "atoll move "+rec.Name+" --to SERVER"))
 	}
 	o, err := b.volumes.Acquire(ctx, rec)
 	if err != nil {

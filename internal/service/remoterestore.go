@@ -86,35 +86,35 @@ func (b *Backend) chooseCopies(ctx context.Context, q *atollv1.RestoreFromRemote
 }
 
 // checkRestoreTarget is ErrExist unless a name is free, or that of a medium that a restore has left
-// incomplete; then abandoned is true.
-func (b *Backend) checkRestoreTarget(ctx context.Context, name string) (abandoned bool, err error) {
+// incomplete; then abandoned is its id.
+func (b *Backend) checkRestoreTarget(ctx context.Context, name string) (abandoned atoll.MediumID, err error) {
 	if err := catalog.ValidateName(name); err != nil {
-		return false, err
+		return 0, err
 	}
 	jobs := b.cat.State().RemoteJobs // first: a restore that ends meanwhile must not look abandoned
 	rec, err := b.cat.MediumByName(ctx, name)
 	if errors.Is(err, atoll.ErrNotExist) {
-		return false, nil
+		return 0, nil
 	}
 	if err != nil {
-		return false, err
+		return 0, err
 	}
-	abandoned = settings.Incomplete.Of(rec) != "" && settings.Mirror.Of(rec) == ""
+	unfinished := settings.Incomplete.Of(rec) != "" && settings.Mirror.Of(rec) == ""
 	for _, j := range jobs {
-		abandoned = abandoned && !(j.Medium == rec.ID && j.Active())
+		unfinished = unfinished && !(j.Medium == rec.ID && j.Active())
 	}
-	if abandoned {
-		return true, nil
+	if unfinished {
+		return rec.ID, nil
 	}
-	return false, api.WithHint(fmt.Errorf("%s: %w", mediaset.Called(rec), atoll.ErrExist), "a restore never overwrites; choose another name with --as")
+	return 0, api.WithHint(fmt.Errorf("%s: %w", mediaset.Called(rec), atoll.ErrExist), "a restore never overwrites; choose another name with --as")
 }
 
 // startRestore creates the medium for a copy, and adds the task that fills it to out.
 func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemoteRequest, c offsite.Copy, out *atollv1.RemoteTasks) error {
 	m := catalog.Medium{Name: cmp.Or(q.NewName, c.Meta.Name), Owner: cmp.Or(c.Meta.Owner, catalog.Root)}
 	abandoned, err := b.checkRestoreTarget(ctx, m.Name)
-	if abandoned {
-		_, err = b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: m.Name, Now: true})
+	if abandoned != 0 {
+		_, err = b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: m.Name, Id: abandoned.String(), Now: true})
 	}
 	if err = cmp.Or(err, catalog.CheckUserName(m.Owner), b.volumes.Incomplete(&m, c.Meta.Layout, "remote "+q.Remote)); err != nil {
 		return err
@@ -125,6 +125,9 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 			return err
 		}
 		notes = append(notes, fmt.Sprintf("%s gets %s: there are too few nodes for its %s", m.Name, asked.Redundancy.Redundancy(), c.Meta.Redundancy))
+	}
+	if c.Meta.Encrypted && !b.volumes.MediumOptions().Encrypts() {
+		notes = append(notes, fmt.Sprintf("%s was encrypted at rest, and is not here: this cluster has no key", m.Name))
 	}
 	if err := settings.Create(&m, asked, c.Meta.Properties); err != nil {
 		return err

@@ -110,6 +110,9 @@ func (b *Backend) moveToTrashHere(ctx context.Context, rec catalog.Medium, r *at
 // deleteVolumeHere is DeleteVolume at the primary. It goes to the trash, unless that keeps
 // nothing or the caller wants it gone now.
 func (b *Backend) deleteVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error) {
+	if r.Id != "" && r.Id != rec.ID.String() {
+		return nil, fmt.Errorf("%s has the id %v, not %.32q: %w", mediaset.Called(rec), rec.ID, r.Id, atoll.ErrConflict)
+	}
 	out := &atollv1.DeleteVolumeResponse{Bytes: b.describe(rec).GetLogBytes()}
 	if r.DryRun {
 		if err := cmp.Or(b.refuseInMirror(rec), mediaset.RequireDetached(rec)); err != nil {

@@ -5961,6 +5961,7 @@ type DeleteVolumeRequest struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	DryRun        bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	Now           bool                   `protobuf:"varint,3,opt,name=now,proto3" json:"now,omitempty"`
+	Id            string                 `protobuf:"bytes,4,opt,name=id,proto3" json:"id,omitempty"` // if not empty, the call fails with a conflict unless the name is this medium's
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6014,6 +6015,13 @@ func (x *DeleteVolumeRequest) GetNow() bool {
 		return x.Now
 	}
 	return false
+}
+
+func (x *DeleteVolumeRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
 }
 
 type DeleteVolumeResponse struct {
@@ -13400,10 +13408,11 @@ type CreateMirrorRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Remote        string                 `protobuf:"bytes,2,opt,name=remote,proto3" json:"remote,omitempty"`
-	Media         []string               `protobuf:"bytes,3,rep,name=media,proto3" json:"media,omitempty"`           // their names at the remote, at most 64
-	Interval      *durationpb.Duration   `protobuf:"bytes,4,opt,name=interval,proto3" json:"interval,omitempty"`     // default 1 minute, at least 10 seconds
-	Directory     string                 `protobuf:"bytes,5,opt,name=directory,proto3" json:"directory,omitempty"`   // for the new media, which otherwise have the same names
-	Redundancy    string                 `protobuf:"bytes,6,opt,name=redundancy,proto3" json:"redundancy,omitempty"` // of the new media; default: this cluster's
+	Media         []string               `protobuf:"bytes,3,rep,name=media,proto3" json:"media,omitempty"`              // their names at the remote, at most 64
+	Interval      *durationpb.Duration   `protobuf:"bytes,4,opt,name=interval,proto3" json:"interval,omitempty"`        // default 1 minute, at least 10 seconds
+	Directory     string                 `protobuf:"bytes,5,opt,name=directory,proto3" json:"directory,omitempty"`      // for the new media, which otherwise have the same names
+	Redundancy    string                 `protobuf:"bytes,6,opt,name=redundancy,proto3" json:"redundancy,omitempty"`    // of the new media; default: this cluster's
+	Unencrypted   bool                   `protobuf:"varint,7,opt,name=unencrypted,proto3" json:"unencrypted,omitempty"` // also if the media are encrypted there, and would not be here
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13478,6 +13487,13 @@ func (x *CreateMirrorRequest) GetRedundancy() string {
 		return x.Redundancy
 	}
 	return ""
+}
+
+func (x *CreateMirrorRequest) GetUnencrypted() bool {
+	if x != nil {
+		return x.Unencrypted
+	}
+	return false
 }
 
 type ListMirrorsRequest struct {
@@ -13623,6 +13639,8 @@ func (x *UpdateMirrorRequest) GetInterval() *durationpb.Duration {
 type SyncMirrorRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Restart       bool                   `protobuf:"varint,2,opt,name=restart,proto3" json:"restart,omitempty"` // give up the snapshot that is being received, for a new one
+	Full          bool                   `protobuf:"varint,3,opt,name=full,proto3" json:"full,omitempty"`       // restart, and fetch all data instead of the differences
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13662,6 +13680,20 @@ func (x *SyncMirrorRequest) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+func (x *SyncMirrorRequest) GetRestart() bool {
+	if x != nil {
+		return x.Restart
+	}
+	return false
+}
+
+func (x *SyncMirrorRequest) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
 }
 
 type PromoteMirrorRequest struct {
@@ -14079,6 +14111,7 @@ type MirrorMedium struct {
 	Description   string                 `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
 	Cache         string                 `protobuf:"bytes,4,opt,name=cache,proto3" json:"cache,omitempty"`
 	Properties    map[string]string      `protobuf:"bytes,5,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Encrypted     bool                   `protobuf:"varint,6,opt,name=encrypted,proto3" json:"encrypted,omitempty"` // at rest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -14146,6 +14179,13 @@ func (x *MirrorMedium) GetProperties() map[string]string {
 		return x.Properties
 	}
 	return nil
+}
+
+func (x *MirrorMedium) GetEncrypted() bool {
+	if x != nil {
+		return x.Encrypted
+	}
+	return false
 }
 
 // MirrorLayout is what a medium needs beside the pages of a version in order to open them.
@@ -14232,6 +14272,7 @@ type ExchangeMirrorRequest struct {
 	Have          []string               `protobuf:"bytes,3,rep,name=have,proto3" json:"have,omitempty"`         // IDs of the caller's snapshots, oldest first
 	Advance       bool                   `protobuf:"varint,4,opt,name=advance,proto3" json:"advance,omitempty"`  // a source is to make a snapshot if the caller has its newest
 	Interval      *durationpb.Duration   `protobuf:"bytes,5,opt,name=interval,proto3" json:"interval,omitempty"` // at which the caller follows
+	Restart       bool                   `protobuf:"varint,6,opt,name=restart,proto3" json:"restart,omitempty"`  // with advance: also if the caller lacks the newest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -14299,6 +14340,13 @@ func (x *ExchangeMirrorRequest) GetInterval() *durationpb.Duration {
 		return x.Interval
 	}
 	return nil
+}
+
+func (x *ExchangeMirrorRequest) GetRestart() bool {
+	if x != nil {
+		return x.Restart
+	}
+	return false
 }
 
 type ExchangeMirrorResponse struct {
@@ -15875,11 +15923,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
 	"size_bytes\x18\x02 \x01(\x03R\tsizeBytes\x12\x16\n" +
-	"\x06shrink\x18\x03 \x01(\bR\x06shrink\"T\n" +
+	"\x06shrink\x18\x03 \x01(\bR\x06shrink\"d\n" +
 	"\x13DeleteVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x10\n" +
-	"\x03now\x18\x03 \x01(\bR\x03now\"}\n" +
+	"\x03now\x18\x03 \x01(\bR\x03now\x12\x0e\n" +
+	"\x02id\x18\x04 \x01(\tR\x02id\"}\n" +
 	"\x14DeleteVolumeResponse\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x19\n" +
 	"\btrash_id\x18\x02 \x01(\tR\atrashId\x124\n" +
@@ -16486,7 +16535,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\rpending_bytes\x18\v \x01(\x03R\fpendingBytes\x12\x1a\n" +
 	"\bdiverged\x18\f \x01(\bR\bdiverged\x12\x14\n" +
 	"\x05error\x18\r \x01(\tR\x05error\x12\x12\n" +
-	"\x04hint\x18\x0e \x01(\tR\x04hint\"\xcc\x01\n" +
+	"\x04hint\x18\x0e \x01(\tR\x04hint\"\xee\x01\n" +
 	"\x13CreateMirrorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
@@ -16495,16 +16544,19 @@ const file_atoll_proto_rawDesc = "" +
 	"\tdirectory\x18\x05 \x01(\tR\tdirectory\x12\x1e\n" +
 	"\n" +
 	"redundancy\x18\x06 \x01(\tR\n" +
-	"redundancy\"(\n" +
+	"redundancy\x12 \n" +
+	"\vunencrypted\x18\a \x01(\bR\vunencrypted\"(\n" +
 	"\x12ListMirrorsRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"A\n" +
 	"\x13ListMirrorsResponse\x12*\n" +
 	"\amirrors\x18\x01 \x03(\v2\x10.atoll.v1.MirrorR\amirrors\"`\n" +
 	"\x13UpdateMirrorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x125\n" +
-	"\binterval\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\binterval\"'\n" +
+	"\binterval\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\binterval\"U\n" +
 	"\x11SyncMirrorRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"@\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\arestart\x18\x02 \x01(\bR\arestart\x12\x12\n" +
+	"\x04full\x18\x03 \x01(\bR\x04full\"@\n" +
 	"\x14PromoteMirrorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\")\n" +
@@ -16527,7 +16579,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\binterval\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\binterval\"S\n" +
 	"\x13ShareMirrorResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12,\n" +
-	"\x05media\x18\x02 \x03(\v2\x16.atoll.v1.MirrorMediumR\x05media\"\x93\x02\n" +
+	"\x05media\x18\x02 \x03(\v2\x16.atoll.v1.MirrorMediumR\x05media\"\xb1\x02\n" +
 	"\fMirrorMedium\x12.\n" +
 	"\x06layout\x18\x01 \x01(\v2\x16.atoll.v1.MirrorLayoutR\x06layout\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12 \n" +
@@ -16535,7 +16587,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05cache\x18\x04 \x01(\tR\x05cache\x12F\n" +
 	"\n" +
 	"properties\x18\x05 \x03(\v2&.atoll.v1.MirrorMedium.PropertiesEntryR\n" +
-	"properties\x1a=\n" +
+	"properties\x12\x1c\n" +
+	"\tencrypted\x18\x06 \x01(\bR\tencrypted\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x92\x01\n" +
@@ -16546,13 +16599,14 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05level\x18\x03 \x01(\x05R\x05level\x12\x1a\n" +
 	"\bkeyspace\x18\x04 \x01(\tR\bkeyspace\x12\x1d\n" +
 	"\n" +
-	"image_size\x18\x05 \x01(\tR\timageSize\"\xa0\x01\n" +
+	"image_size\x18\x05 \x01(\tR\timageSize\"\xba\x01\n" +
 	"\x15ExchangeMirrorRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
 	"\x04have\x18\x03 \x03(\tR\x04have\x12\x18\n" +
 	"\aadvance\x18\x04 \x01(\bR\aadvance\x125\n" +
-	"\binterval\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\binterval\"\x9e\x01\n" +
+	"\binterval\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x18\n" +
+	"\arestart\x18\x06 \x01(\bR\arestart\"\x9e\x01\n" +
 	"\x16ExchangeMirrorResponse\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12\x16\n" +

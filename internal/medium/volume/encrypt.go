@@ -26,13 +26,23 @@ const (
 // ones exist the record goes on saying Plaintext; call it again when they are deleted. Started
 // again it goes on where it was. progress is as for Flatten.
 func (v *Volume) Encrypt(ctx context.Context, m *medium.Medium, progress func(done, total int64)) error {
+	return v.encrypt(ctx, m, func() error { return v.encryptPresent(ctx, m, progress) })
+}
+
+// EncryptNewWrites is Encrypt without writing the present state again. Call it a second time when
+// all of that has been overwritten.
+func (v *Volume) EncryptNewWrites(ctx context.Context, m *medium.Medium) error {
+	return v.encrypt(ctx, m, func() error { return m.StartEncrypting(ctx) })
+}
+
+func (v *Volume) encrypt(ctx context.Context, m *medium.Medium, start func() error) error {
 	if err := v.check("encrypt", 0, 0, true); err != nil {
 		return err
 	}
 	if rec := m.Info(); rec.Encrypted() && !rec.Plaintext {
 		return nil
 	}
-	err := v.encryptPresent(ctx, m, progress)
+	err := start()
 	if err == nil {
 		err = v.removePlaintext(ctx, m)
 	}
