@@ -46,6 +46,7 @@ func TestMirrorRecovers(t *testing.T) {
 	}
 	v.Close()
 	west.refuses(9, "--restart", "mirror", "sync", "shop")
+	west.atoll("remote", "limit", "east", "none")
 	west.atoll("mirror", "sync", "shop", "--restart")
 	west.sameVolume(east, "disk")
 	west.atoll("quota", "disk", "none")
@@ -58,16 +59,34 @@ func TestMirrorRecovers(t *testing.T) {
 	for _, s := range []*server{east, west} {
 		s.writeVolume("disk", 8192, markedData(4, 4096))
 	}
-	west.kill()
-	controller.kill()
-	if err := os.RemoveAll(controller.data); err != nil {
-		t.Fatal(err)
+	loseMetadata := func() {
+		west.kill()
+		controller.kill()
+		if err := os.RemoveAll(controller.data); err != nil {
+			t.Fatal(err)
+		}
+		controller.atoll("cluster", "restore", meta, "--data", controller.data)
+		controller.start()
+		west.start()
 	}
-	controller.atoll("cluster", "restore", meta, "--data", controller.data)
-	controller.start()
-	west.start()
+	loseMetadata()
 	eventually(t, "the promotion is repeated", func() bool { return west.try("mirror", "promote", "shop", "--force").code == 0 })
 	west.sameVolume(east, "disk")
+
+	// Nor do they make writable what was demoted again, and may hold a part of a transfer.
+	west.atoll("mirror", "demote", "shop")
+	meta += "2"
+	west.atoll("cluster", "backup", meta)
+	west.atoll("mirror", "promote", "shop", "--force")
+	west.atoll("mirror", "demote", "shop")
+	loseMetadata()
+	eventually(t, "the volume is read-only", func() bool {
+		r := west.try("volume", "resize", "disk", "128M")
+		if r.code == 0 {
+			t.Fatal("the volume is writable")
+		}
+		return strings.Contains(r.err, "is a mirror")
+	})
 }
 
 func (s *server) encryptionOf(name string) string {
@@ -77,7 +96,7 @@ func (s *server) encryptionOf(name string) string {
 	return out.Encryption
 }
 
-// Both sides of a mirror get rid of their plaintext, and encrypted media do not become plaintext unasked.
+// Both sides of a mirror get rid of their plaintext, and a new one makes no plaintext unasked.
 func TestMirrorEncryption(t *testing.T) {
 	t.Parallel()
 	east, west := newSite(t), newSite(t)

@@ -281,14 +281,16 @@ func remoteIncrements(s *server, store string) {
 	})
 }
 
-// A restore that has not finished is never taken for whole, not even after a crash.
+// A restore that has not finished is never taken for whole, not even after a crash. Then it resumes.
 func remoteCanceledRestore(s *server) {
 	s.create("large", "32M")
-	s.writeVolume("large", 0, markedData(4, 16<<20))
+	s.writeVolume("large", 0, bytes.Repeat([]byte{1}, 16<<20)) // two packs that arrive at once
+	s.writeVolume("large", 16<<20, markedData(4, 16<<20))
 	s.atoll("remote", "copy", "vault", "large")
 	s.atoll("remote", "limit", "vault", "64K") // four minutes
-	canceled := s.remoteTask("restore", "vault", "large", "--as", "canceled", "--detach")
 	task := s.remoteTask("restore", "vault", "large", "--as", "slow", "--detach")
+	eventually(s.t, "two packs are restored", func() bool { return s.task(task.ID).Done >= 16<<20 })
+	canceled := s.remoteTask("restore", "vault", "large", "--as", "canceled", "--detach")
 	s.refuses(6, "incomplete", "backup", "slow")
 	s.refuses(6, "--force", "remote", "rm", "vault")
 	s.atoll("task", "cancel", canceled.ID)
@@ -299,6 +301,9 @@ func remoteCanceledRestore(s *server) {
 	s.refuses(6, "incomplete", "volume", "export", "slow", "-")
 	s.atoll("remote", "limit", "vault", "none")
 	s.awaitTask(task.ID)
+	if notes := s.task(task.ID).Remote.Notes; len(notes) != 1 || !strings.HasPrefix(notes[0], "resumed after") {
+		s.t.Errorf("notes of the restore: %q", notes)
+	}
 	if got, want := s.volumeSum("slow"), s.volumeSum("large@1"); got != want {
 		s.t.Errorf("restored %s, want %s", got, want)
 	}

@@ -50,6 +50,8 @@ type Mirror struct {
 	Snapshots []MirrorSnapshot `json:"snapshots,omitempty"`
 	// Pending is the snapshot that is being made or received.
 	Pending *PendingSnapshot `json:"pending,omitempty"`
+	// GivenUp is the ID of the snapshot that was pending before, and that some media may have.
+	GivenUp string `json:"givenUp,omitempty"`
 	// Full says that a follower is to fetch all of the next snapshot, and not only the differences.
 	Full bool `json:"full,omitempty"`
 

@@ -166,7 +166,7 @@ acknowledged before the command. If you interrupt it, the transfer goes on.`,
 		}, a.printSynced),
 	}
 	cmd.Flags().BoolVar(&req.Restart, "restart", false, "give up the snapshot that is being fetched, for a new one")
-	cmd.Flags().BoolVar(&req.Full, "full", false, "restart, and fetch all data instead of the changes")
+	cmd.Flags().BoolVar(&req.Full, "full", false, "restart, and fetch all data instead of the changes; --restart undoes it")
 	return cmd
 }
 

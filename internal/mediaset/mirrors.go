@@ -165,6 +165,7 @@ func (v *Set) MakeMirrored(ctx context.Context, o *Handle, mirror string) error 
 		v.Drop(o) // the next open goes by the record
 		return err
 	}
+	o.Medium.NoteRecord(ctx) // with the former record, a part of a transfer would be writable
 	v.Unclaim(o, s)
 	return nil
 }

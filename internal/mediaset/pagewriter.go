@@ -137,7 +137,7 @@ func (w *PageWriter) begin(ctx context.Context, opts WriteOptions) error {
 			return err
 		}
 	}
-	return o.writers.change(ctx, func() error {
+	err := o.writers.change(ctx, func() error {
 		if !opts.Resume {
 			if err := o.resetTo(ctx, opts.Base); err != nil {
 				return err
@@ -148,6 +148,14 @@ func (w *PageWriter) begin(ctx context.Context, opts WriteOptions) error {
 		}
 		return o.Volume.Resize(ctx, w.layout.Size)
 	})
+	if err != nil || opts.Resume || !o.room.bound.Load() {
+		return err
+	}
+	// What was discarded may have used up a quota.
+	if err = o.Volume.AwaitFreed(ctx); err == nil {
+		_, err = w.set.Recount(ctx, o, o.Medium.Info())
+	}
+	return err
 }
 
 // stage begins an import to an ordinary medium.

@@ -20,14 +20,15 @@ const maxRounds = 8
 // SyncMirror implements api.Mirrors.
 func (g *Manager) SyncMirror(ctx context.Context, r *atollv1.SyncMirrorRequest) (*atollv1.Mirror, error) {
 	m, err := g.find(ctx, r.Name, "")
-	if err == nil && r.Full {
+	restart := r.Restart || r.Full
+	if err == nil && restart {
 		m, err = g.cat.UpdateMirror(ctx, m, func(m *catalog.Mirror) error {
-			m.Full = true
+			m.Full = r.Full
 			return requireFollower(*m)
 		})
 	}
 	if err == nil {
-		err = g.sync(ctx, m, r.Restart || r.Full)
+		err = g.sync(ctx, m, restart)
 	}
 	if err != nil {
 		return nil, err
@@ -97,8 +98,11 @@ func (g *Manager) catchUp(ctx context.Context, m catalog.Mirror, p *peer, restar
 			if other := pendingID(now); other != "" && other != offer.Newest && !now.Diverged && round < maxRounds/2 {
 				continue // another server has begun another snapshot
 			}
-			if now.Current().ID == m.Current().ID { // else another server has received it, or a later one
+			if now.Current().ID == m.Current().ID {
 				return err
+			}
+			if now.Current().ID != offer.Newest { // another server has received one that may be older
+				continue
 			}
 		}
 		if offer.Fresh { // else the next round says it
@@ -155,6 +159,9 @@ func (g *Manager) accept(ctx context.Context, m catalog.Mirror, offer *atollv1.E
 		}
 		now.Diverged = diverged && now.Kept != now.Current().ID // MR3
 		if resumes := pendingID(*now) == offer.Newest && (now.Pending.Base == offer.Base || now.Pending.Base == ""); !resumes && !now.Diverged {
+			if former := pendingID(*now); former != "" && former != offer.Newest {
+				now.GivenUp = former
+			}
 			now.Pending = &catalog.PendingSnapshot{ID: offer.Newest, Time: offer.Time.AsTime(), Progress: make([]catalog.MirrorProgress, len(now.Media))}
 			if !now.Full {
 				now.Pending.Base = offer.Base
@@ -191,7 +198,7 @@ func (g *Manager) accept(ctx context.Context, m catalog.Mirror, offer *atollv1.E
 		}
 		now.Snapshots = []catalog.MirrorSnapshot{{ID: offer.Newest, Time: now.Pending.Time, Versions: versions}}
 		now.Full = now.Full && now.Pending.Base != ""
-		now.Copied, now.Bytes, now.Pending, now.Kept = now.Pending.Time, pendingBytes(*now), nil, ""
+		now.Copied, now.Bytes, now.Pending, now.Kept, now.GivenUp = now.Pending.Time, pendingBytes(*now), nil, "", ""
 		return nil
 	})
 	return err

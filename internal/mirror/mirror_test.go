@@ -148,6 +148,7 @@ func TestSurplusVersions(t *testing.T) {
 		"current and pending stay": {catalog.Mirror{Role: catalog.MirrorFollower, Snapshots: snapshot("b", 2), Pending: &catalog.PendingSnapshot{ID: "d"}}, []uint64{1, 3}},
 		"restored catalog":         {catalog.Mirror{Role: catalog.MirrorSource, Snapshots: snapshot("older", 9)}, nil},
 		"restored, without any":    {catalog.Mirror{Role: catalog.MirrorFollower}, nil},
+		"first copy restarted":     {catalog.Mirror{Role: catalog.MirrorFollower, GivenUp: "c", Pending: &catalog.PendingSnapshot{ID: "d"}}, []uint64{3}},
 		"removed":                  {catalog.Mirror{Role: catalog.MirrorRemoving, Snapshots: snapshot("d", 4)}, []uint64{1, 2, 3, 4}},
 	} {
 		c.m.Media = []atoll.MediumID{7}

@@ -176,13 +176,14 @@ func (g *Manager) applyRole(ctx context.Context, m catalog.Mirror, o *mediaset.H
 	return nil
 }
 
-// surplus returns the numbers of those of a medium's versions that the record does not need. There are
-// none while the record is behind the medium, as it is after the catalog was restored from a backup.
+// surplus returns the numbers of those of a medium's versions that the record does not need. But for a
+// snapshot that was given up, there are none while the record is behind the medium, as it is after the
+// catalog was restored from a backup.
 func surplus(m catalog.Mirror, id atoll.MediumID, have held) (numbers []uint64) {
 	current := m.Current()
 	behind := current.ID != "" && have.number(current.ID) == 0 || current.ID == "" && m.Role == catalog.MirrorFollower
 	for _, v := range have {
-		needed := behind || m.VersionOf(m.Snapshot(v.Snapshot), id) == v.Number || requirePending(m, v.Snapshot) == nil
+		needed := behind && v.Snapshot != m.GivenUp || m.VersionOf(m.Snapshot(v.Snapshot), id) == v.Number || requirePending(m, v.Snapshot) == nil
 		if !needed || m.Role == catalog.MirrorRemoving {
 			numbers = append(numbers, v.Number)
 		}

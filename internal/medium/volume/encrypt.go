@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium"
@@ -15,9 +13,6 @@ import (
 const (
 	// dropRounds bounds the checkpoints that Encrypt writes to have unused segments dropped.
 	dropRounds = 8
-	// Encrypt waits for the reaper or the compactor maxPolls times pollEvery at most.
-	pollEvery = 100 * time.Millisecond
-	maxPolls  = 3000
 )
 
 // Encrypt encrypts the volume on medium m, which was made without a key or cloned from
@@ -108,21 +103,6 @@ func (v *Volume) removePlaintext(ctx context.Context, m *medium.Medium) error {
 	return m.FinishEncrypting(ctx)
 }
 
-// awaitReaper gives the reaper time to remove the versions that were deleted.
-func (v *Volume) awaitReaper(ctx context.Context) error {
-	v.kickReaper()
-	for idle, polls := 0, 0; idle < 2 && polls < maxPolls && slices.ContainsFunc(v.store.State().Versions, deleting); polls++ {
-		if err := pollPause(ctx); err != nil {
-			return err
-		}
-		if idle++; v.reclaim.reapDue.Load() || v.reclaim.working.Load() > 0 {
-			idle = 0
-		}
-	}
-	v.detach(ctx)
-	return nil
-}
-
 // compactEach empties segments one after the other, unless the compactor does.
 func (v *Volume) compactEach(ctx context.Context, m *medium.Medium, list []medium.Victim) error {
 	stored := func(o atoll.Ordinal) bool {
@@ -148,15 +128,6 @@ func (v *Volume) compactEach(ctx context.Context, m *medium.Medium, list []mediu
 		}
 	}
 	return nil
-}
-
-func pollPause(ctx context.Context) error {
-	select {
-	case <-time.After(pollEvery):
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", atoll.ErrTimeout, ctx.Err())
-	}
 }
 
 // leafOrdinal returns the segment in which the leaf of a page was last stored, 0 for none. The
