@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"net"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -27,7 +28,7 @@ func checkMachine(cfg *server.Config) error {
 		}
 	}
 	for _, gateway := range [][2]string{{"nbd", cfg.NBD}, {"redis", cfg.Redis}} {
-		if _, _, err := net.SplitHostPort(gateway[1]); err != nil || strings.HasPrefix(gateway[1], "unix:") {
+		if _, _, err := net.SplitHostPort(gateway[1]); err != nil || strings.HasPrefix(gateway[1], "unix:") || !slices.Contains(cfg.Roles, "gateway") {
 			continue
 		}
 		if err := checkAddress(gateway[0], gateway[1]); err != nil {
