@@ -66,7 +66,7 @@ func csiHelperCommand(app *cli.App) *cobra.Command {
 			case node.JobDevice:
 				return app.ServeNodeDevice(cmd, job.Name, job.VolumeID, job.NodeID, job.Timeout)
 			case node.JobMount:
-				return app.ServeNodeMount(cmd.Context(), &atollv1.MountRequest{Name: job.Name, Dir: job.Dir, Flags: job.Flags, ReadOnly: job.ReadOnly})
+				return app.ServeNodeMount(cmd.Context(), &atollv1.MountRequest{Name: job.Name, Dir: job.Dir, Flags: job.Flags, ReadOnly: job.ReadOnly}, job.Timeout)
 			case node.JobFreeze:
 				app.Timeout = job.Timeout
 				return app.HoldFrozen(cmd.Context(), []string{job.Dir})

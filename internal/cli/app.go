@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -17,8 +18,9 @@ import (
 // App is one run of the command line. The native commands are its methods.
 type App struct {
 	client.App
-	Build     Build
-	nodeMount bool // see ServeNodeMount
+	Build       Build
+	nodeMount   bool // see ServeNodeMount
+	nodeTimeout time.Duration
 }
 
 // New returns the command tree with the native client commands. The caller adds those

@@ -140,6 +140,9 @@ const resumeRetry = 200 * time.Millisecond
 
 // resumeMount continues a mount that its server has paused. A signal ends it with context.Canceled.
 func (a *App) resumeMount(ctx context.Context, req *atollv1.MountRequest, paused *fuse.Paused, signals <-chan os.Signal) (m *fuse.Mount, err error) {
+	if a.nodeMount { // containers would keep a dead mount
+		paused.WaitFor(a.nodeTimeout)
+	}
 	ctx, cancel := context.WithDeadline(ctx, paused.Deadline())
 	defer cancel()
 	for err = fuse.ErrNotResumable; paused.Resumable(); {
@@ -152,13 +155,16 @@ func (a *App) resumeMount(ctx context.Context, req *atollv1.MountRequest, paused
 			}
 			return err
 		})
-		if err == nil || errors.Is(err, fuse.ErrNotResumable) || errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrDenied) {
+		retry, denied := resumeRetry, errors.Is(err, atoll.ErrDenied)
+		if err == nil || errors.Is(err, fuse.ErrNotResumable) || errors.Is(err, atoll.ErrNotExist) || denied && !a.nodeMount {
 			break
+		} else if denied { // the node's new password may be on its way
+			retry = redial
 		}
 		select {
 		case <-signals:
 			return nil, context.Canceled
-		case <-time.After(resumeRetry):
+		case <-time.After(retry):
 		}
 	}
 	return m, err

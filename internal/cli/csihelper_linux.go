@@ -18,8 +18,9 @@ func (a *App) ServeNodeDevice(cmd *cobra.Command, name, id, node string, ioTimeo
 }
 
 // ServeNodeMount mounts a file system for all users of this machine, with a credential that need
-// not be an administrator's. It prints a line, and returns when the mount is gone.
-func (a *App) ServeNodeMount(ctx context.Context, req *atollv1.MountRequest) error {
-	a.nodeMount = true
+// not be an administrator's. It prints a line, and returns when the mount is gone. Programs
+// wait for a server for ioTimeout.
+func (a *App) ServeNodeMount(ctx context.Context, req *atollv1.MountRequest, ioTimeout time.Duration) error {
+	a.nodeMount, a.nodeTimeout = true, ioTimeout
 	return a.serveMount(ctx, req)
 }

@@ -37,7 +37,7 @@ type Job struct {
 	Dir      string        `json:"dir,omitempty"`
 	Flags    string        `json:"flags,omitempty"`
 	ReadOnly bool          `json:"readOnly,omitempty"`
-	Timeout  time.Duration `json:"timeout,omitempty"` // of a device's requests, or of a freeze
+	Timeout  time.Duration `json:"timeout,omitempty"` // of requests that wait for the cluster, or of a freeze
 
 	// For BeginJob.
 	HostPID     int      `json:"hostPID,omitempty"`

@@ -242,7 +242,7 @@ func (s *Service) stageFileSystem(ctx context.Context, v *volume) error {
 	if _, err := fuse.ParseFlags(flags); err != nil {
 		return err
 	}
-	if _, err := s.startHelper(ctx, v, Job{Kind: JobMount, Dir: v.Staging, Flags: flags, ReadOnly: v.Access.ReadOnly}); err != nil {
+	if _, err := s.startHelper(ctx, v, Job{Kind: JobMount, Dir: v.Staging, Flags: flags, ReadOnly: v.Access.ReadOnly, Timeout: s.o.IOTimeout}); err != nil {
 		return err
 	}
 	if mounts, err := readMounts(); err != nil {

@@ -55,7 +55,7 @@ func (f *Mounts) guestOf(r *http.Request, name string) (guest *fuse.Guest, owner
 // openForUser opens a file system for a mount with the rights of the caller.
 func (f *Mounts) openForUser(r *http.Request, name, path string) (*route.Local, fuse.Options, error) {
 	guest, owner, err := f.guestOf(r, name)
-	o := fuse.Options{Name: name, Guest: guest, Owner: owner, Log: f.log}
+	o := fuse.Options{Name: name, Guest: guest, Owner: owner, Patient: isNodeMount(r), Log: f.log}
 	if err != nil {
 		return nil, o, err
 	}

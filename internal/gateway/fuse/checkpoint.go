@@ -113,14 +113,18 @@ func (j *journal) running(serial uint64) bool {
 }
 
 // clear drops all entries of a mount that has paused: they are durable, and it has a ticket of its own.
-func (j *journal) clear() {
+func (j *journal) clear(parked *ticket) {
 	if j == nil {
 		return
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.tail, j.entries, j.covered = j.header.head.Load(), 0, j.serial
-	j.setState(journalState{Tail: j.tail})
+	state := journalState{Tail: j.tail}
+	if parked.Fallback != nil {
+		state.Ticket = &ticket{Format: parked.Format, Root: parked.Root, Init: parked.Init, Checkpoint: parked.Fallback}
+	}
+	j.setState(state)
 	j.header.gap.Store(0)
 	j.free(ringAt, ringAt+ringBytes)
 	clear(j.open)

@@ -203,6 +203,7 @@ type relay struct {
 	news     sync.WaitGroup // notices that the kernel has not taken yet
 	helpers  sync.WaitGroup // goroutines for the server's control messages
 	stopping atomic.Bool    // the server has said so
+	stopMu   sync.Mutex     // held by stop while it uses the device
 	stash    int            // of the mirror, once stop has returned; else -1
 	ticket   *ticket        // once the server has parked the mount
 
@@ -325,7 +326,7 @@ func (r *relay) answer() {
 	news := make(chan []byte, farNews)
 	r.helpers.Go(func() {
 		for p := range news {
-			if !isClosed(r.ended) || r.stopping.Load() {
+			if !isClosed(r.ended) {
 				r.m.dev.write(p, nil) // as below
 			}
 			r.news.Done()
@@ -390,9 +391,14 @@ func (r *relay) answer() {
 // wait for notices, which may wait for requests that have no answer.
 func (r *relay) keepForRecovery() bool {
 	m := r.m
-	if !m.resumable.Load() || r.stopping.Load() || isClosed(m.dev.gone) || m.journal.ticket() == nil || !m.mirror.idle() {
+	if r.ticket != nil || r.lease && r.stopping.Load() { // stop may have taken the mirror's locks
 		return false
 	}
+	if !m.resumable.Load() || isClosed(m.dev.gone) || m.journal.ticket() == nil || !m.mirror.idle() {
+		return false
+	}
+	r.stopMu.Lock()
+	defer r.stopMu.Unlock()
 	m.dev.stop()
 	t := m.journal.replayable()
 	if t == nil || disconnected(r.dev) {
@@ -404,6 +410,7 @@ func (r *relay) keepForRecovery() bool {
 	if err != nil {
 		t = nil
 	}
+	closeAll([]int{r.stash})
 	m.release(t, locks)
 	return true
 }
@@ -461,6 +468,11 @@ func (r *relay) run(c controlMessage) unix.Errno {
 // stop is the relay's part of a pause.
 func (r *relay) stop() {
 	r.news.Wait()
+	r.stopMu.Lock()
+	defer r.stopMu.Unlock()
+	if isClosed(r.ended) { // the device may be another relay's by now
+		return
+	}
 	stash, err := r.m.mirror.stash()
 	if err != nil {
 		r.m.log.Warn("mount not paused; its open files will return errors", "err", err)

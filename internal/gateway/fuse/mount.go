@@ -45,6 +45,9 @@ type Options struct {
 	Timeout time.Duration
 	// Owner and Place are those of fs.SessionOptions.
 	Owner, Place string
+	// Patient says that the relay waits long for a primary, so Serve need not fail requests while the
+	// catalog does not answer.
+	Patient bool
 	// Leaving, when it is closed, has Serve pause the mount and return.
 	Leaving <-chan struct{}
 
@@ -223,7 +226,7 @@ func (m *Mount) release(t *ticket, locks int) {
 	p := &Paused{minor: m.minor, dev: m.dev.fd, locks: locks, ticket: t, until: time.Now().Add(fs.MaxPause), fence: m.fence, marker: -1, journal: m.journal}
 	if t != nil && m.resumable.Load() {
 		if t.Checkpoint == nil {
-			m.journal.clear()
+			m.journal.clear(t)
 		}
 		m.paused = p
 	} else {

@@ -16,8 +16,11 @@ import (
 // A pause ends the serving of a mount between two requests. Every request that was read has been
 // answered, except those that wait for a lock and so have changed nothing; the ticket has these.
 // All others wait in the kernel. So nothing is applied twice, and the kernel need not resend.
+//
+// For a mount without the lease, a pause that goes wrong is a crash. It keeps its journal until it has
+// the ticket, and then an empty one that begins at the ticket's checkpoint.
 
-// pauseWait is how long a pause may take. After that the mount is cut.
+// pauseWait is how long a pause may take.
 const pauseWait = 10 * time.Second
 
 // ErrNotResumable says that a paused mount must be cut and made again.
@@ -29,14 +32,15 @@ const ticketFormat = 1
 
 // ticket is what the next responder needs besides the session in the file system.
 type ticket struct {
-	Format   int         `json:"format"`
-	Session  uint64      `json:"session"`
-	Root     uint64      `json:"root"`
-	Lease    bool        `json:"lease,omitempty"`
-	Init     []byte      `json:"init"`
-	Locked   []uint64    `json:"locked,omitempty"`  // nodes whose closing gives locks back
-	Waiters  [][]byte    `json:"waiters,omitempty"` // postponed requests
-	Versions []savedSlot `json:"versions,omitempty"`
+	Format   int            `json:"format"`
+	Session  uint64         `json:"session"`
+	Root     uint64         `json:"root"`
+	Lease    bool           `json:"lease,omitempty"`
+	Init     []byte         `json:"init"`
+	Locked   []uint64       `json:"locked,omitempty"`  // nodes whose closing gives locks back
+	Waiters  [][]byte       `json:"waiters,omitempty"` // postponed requests
+	Versions []savedSlot    `json:"versions,omitempty"`
+	Fallback *fs.Checkpoint `json:"fallback,omitempty"` // for a primary that does not have the session
 
 	// The ticket of a journal has these in the place of Session, Locked, Waiters and Versions.
 	Checkpoint *fs.Checkpoint `json:"checkpoint,omitempty"`
@@ -133,6 +137,9 @@ func (p *Paused) Inherited() bool { return p.held }
 // Deadline returns when programs have waited long enough.
 func (p *Paused) Deadline() time.Time { return p.until }
 
+// WaitFor lets programs wait so long from now on, in this process.
+func (p *Paused) WaitFor(limit time.Duration) { p.until = time.Now().Add(limit) }
+
 // Cut ends the mount but leaves it in the tree, as Mount.Cut does.
 func (p *Paused) Cut() {
 	_ = cutDevice(p.dev, p.minor) // for root; closing does it too, once no child that is being started has the device
@@ -194,6 +201,16 @@ func (p *Paused) mount(o Options) *Mount {
 // Crashed reports whether the mount has lost its server, and was not paused by it.
 func (p *Paused) Crashed() bool { return p.ticket.Checkpoint != nil }
 
+// failed returns the error of a try to resume. If the ticket was refused, the next try uses the journal.
+func (p *Paused) failed(err error) error {
+	if errors.Is(err, ErrNotResumable) && !p.Crashed() {
+		if t := p.journal.replayable(); t != nil {
+			p.ticket, err = t, fmt.Errorf("%v; trying its journal: %w", err, atoll.ErrUnavailable)
+		}
+	}
+	return fmt.Errorf("resume the mount on %s: %w", p.dir, err)
+}
+
 // adopt is the last step of resuming that can fail. A mount that has crashed replays its journal.
 func (p *Paused) adopt(m *Mount, primary replayer) (err error) {
 	if p.Crashed() {
@@ -231,7 +248,7 @@ func (p *Paused) Resume(f *fs.FS, o Options) (*Mount, error) {
 	}
 	if err != nil {
 		close(m.released) // for a Close that has just asked it to pause
-		return nil, fmt.Errorf("resume the mount on %s: %w", p.dir, err)
+		return nil, p.failed(err)
 	}
 	m.serve(s, p.ticket.Waiters)
 	m.awaitCheckpoint()
@@ -248,7 +265,7 @@ func (p *Paused) Relay(conn net.Conn, o Options) (*Mount, error) {
 		err = p.adopt(m, remoteRecovery{conn})
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("resume the mount on %s: %w", p.dir, err), conn.Close())
+		return nil, errors.Join(p.failed(err), conn.Close())
 	}
 	m.relay(conn, p.ticket)
 	m.awaitCheckpoint()

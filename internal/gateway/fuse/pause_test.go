@@ -251,10 +251,10 @@ func TestResumeInVersion(t *testing.T) {
 	s.says("cat ../../tuesday/d/a; echo; cat a", "new old")
 }
 
-// After a crash of the primary a paused mount is refused, and its programs get errors.
+// After a crash of the primary a paused mount with the lease is refused, and its programs get errors.
 func TestResumeAfterCrash(t *testing.T) {
 	p := newPrimary(t)
-	m := p.mount(true, Options{})
+	m := p.mount(false, Options{})
 	s := startScript(t, m.Dir())
 	s.says("exec 3>file; echo kept >&3", "")
 	m.pause()

@@ -298,7 +298,7 @@ func (s *responder) park() (*ticket, error) {
 		return nil, fmt.Errorf("locks in a version cannot be kept: %w", atoll.ErrBusy)
 	}
 	locked := r.c.Locked()
-	id, err := r.c.Park(r.notices.untold())
+	id, from, err := r.c.ParkRecoverable(r.notices.untold())
 	if err != nil {
 		return nil, err
 	}
@@ -306,6 +306,9 @@ func (s *responder) park() (*ticket, error) {
 	t := &ticket{Format: ticketFormat, Session: id, Root: r.root, Lease: !r.asks, Init: s.init, Locked: locked, Waiters: s.waiters}
 	if r.past != nil {
 		t.Versions = r.past.save()
+	}
+	if from.Session != 0 {
+		t.Fallback = &from
 	}
 	return t, nil
 }

@@ -227,6 +227,10 @@ func (c *remote) control(p []byte) error {
 func (c *remote) link() link {
 	return link{
 		reply: func(head, data []byte) {
+			if c.leavesToSuccessor(head) {
+				c.hangUp()
+				return
+			}
 			if c.guard != nil {
 				c.guard.answered(head)
 			}
@@ -252,6 +256,19 @@ func (c *remote) link() link {
 		fail:   func() { _ = c.conn.Close() },
 		hangUp: c.hangUp,
 	}
+}
+
+// leavesToSuccessor reports whether an answer is an error that the next opening of the file system
+// need not give. Its request then stays in flight, as in a crash, and the journal applies it once.
+func (c *remote) leavesToSuccessor(answer []byte) bool {
+	r := c.responder.raw
+	if errno := replyError(answer); errno != unix.EIO && errno != unix.ETIMEDOUT || !r.c.Recoverable() {
+		return false
+	}
+	if c.f.Serves() { // a request that has outlived one opening may be what makes each fail
+		return c.f.Ended() && requestID(answer)&resentBit == 0
+	}
+	return c.o.Patient || isClosed(c.o.Leaving) || c.f.Ended()
 }
 
 // send writes a message of one or two parts, or ends the connection.
@@ -342,7 +359,7 @@ func (c *remote) awaitPause() {
 	select {
 	case <-c.stopped:
 	case <-c.ended:
-		c.o.Log.Warn("remote mount not paused; its open files will return errors")
+		c.o.Log.Warn("remote mount not paused; it depends on its journal")
 		return
 	}
 	c.requests.Wait()
@@ -351,6 +368,6 @@ func (c *remote) awaitPause() {
 		err = c.send(controlMessage{Kind: kindParked, Ticket: t}.reply(), nil)
 	}
 	if err != nil {
-		c.o.Log.Warn("remote mount not paused; its open files will return errors", "err", err)
+		c.o.Log.Warn("remote mount not paused; it depends on its journal", "err", err)
 	}
 }

@@ -70,7 +70,8 @@ type FS struct {
 	table int64 // bytes of its memtables
 
 	opened   time.Time
-	unopened bool // the index had the witness: see witnessKey
+	unopened bool         // the index had the witness: see witnessKey
+	unserved atomic.Int64 // when Serves was last seen false (Unix nanoseconds)
 
 	giveTable func() // gives their memory back
 
@@ -142,7 +143,9 @@ func Open(ctx context.Context, vol *volume.Volume, o Options) (*FS, error) {
 	}
 	ix.loading = false
 	for _, c := range f.recoveries.list { // the grace period begins now
-		c.session.crashed.Store(time.Now().UnixNano())
+		if c.session.crashed.Load() != 0 {
+			c.session.crashed.Store(time.Now().UnixNano())
+		}
 	}
 	f.wg.Go(f.trimmer)
 	if !o.ReadOnly {
@@ -327,6 +330,16 @@ func (f *FS) end() {
 // Err tells why the file system has failed and answers with errors only, nil while all is well.
 // It is to be closed and opened again then.
 func (f *FS) Err() error { return f.index.Err() }
+
+// Serves reports whether this server is the primary, with a lease that is not in doubt.
+func (f *FS) Serves() bool { return f.vol.Serves() }
+
+// Ended reports whether this opening serves nothing any more: it is closed, has failed, or is fenced.
+func (f *FS) Ended() bool {
+	noWait, cancel := context.WithCancel(context.Background())
+	cancel()
+	return f.closed.Load() || f.Err() != nil || errors.Is(f.vol.Serving(noWait), atoll.ErrFenced)
+}
 
 // Sync makes everything that was acknowledged before the call durable.
 func (f *FS) Sync(ctx context.Context) error {

@@ -234,6 +234,9 @@ func (c *Client) revoke() error {
 	return err
 }
 
+// Recoverable reports whether a checkpoint has given the session a token that still holds.
+func (c *Client) Recoverable() bool { return c.session != nil && c.session.token.Load() != 0 }
+
 // needsToken reports whether the session's kernel may have caches or locks.
 func (c *Client) needsToken() bool { return c.HasLease() || len(c.Locked()) > 0 }
 
@@ -391,6 +394,7 @@ func (f *FS) Recover(from Checkpoint, o ClientOptions) (*Client, error) {
 	}
 	defer f.exit()
 	p := &replay{token: from.Token, locks: lockTable{files: map[uint64][]heldLock{}, changed: make(chan struct{})}}
+	f.abandonParked(from.Session, o.Session.Owner)
 	c, err := f.claimCrashed(from.Session, o, p)
 	if err != nil {
 		return nil, err
@@ -408,6 +412,19 @@ func (f *FS) Recover(from Checkpoint, o ClientOptions) (*Client, error) {
 		return nil, err
 	}
 	return c, nil
+}
+
+// abandonParked makes a parked session a crashed one, for a mount that has lost its ticket.
+func (f *FS) abandonParked(id uint64, owner string) {
+	f.locks.mu.Lock()
+	c := f.findParked(id, owner)
+	if c != nil {
+		c.session.parked = time.Time{}
+	}
+	f.locks.mu.Unlock()
+	if c != nil {
+		c.Abandon()
+	}
 }
 
 func (f *FS) claimCrashed(id uint64, o ClientOptions, p *replay) (*Client, error) {

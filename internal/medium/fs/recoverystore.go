@@ -118,7 +118,8 @@ func (f *FS) hideRecoveries(hide bool) error {
 	return f.storeRecoveries(nil)
 }
 
-// loadRecoveries attaches the sessions that the previous opening has left, as crashed ones.
+// loadRecoveries attaches the sessions that the previous opening has left, as crashed ones unless
+// loadSessions has parked them.
 func (f *FS) loadRecoveries() error {
 	found := false
 	from, to := []byte{keyRecovery}, []byte{keyRecovery + 1}
@@ -149,9 +150,11 @@ func (f *FS) loadRecoveries() error {
 		b.drop(from, to)
 		return b.commit()
 	}
-	f.first += lostNumbers
-	f.next.Store(f.first)
-	b.set([]byte{keyNext}, count(int64(f.first)))
+	if slices.ContainsFunc(r.list, func(s storedRecovery) bool { return f.findParked(s.id, s.owner) == nil }) {
+		f.first += lostNumbers
+		f.next.Store(f.first)
+		b.set([]byte{keyNext}, count(int64(f.first)))
+	}
 	slices.SortFunc(r.list, func(a, b storedRecovery) int { return cmp.Compare(a.id, b.id) })
 	for _, kept := range r.list { // the marks of all others go
 		first, end := key2(keyRecovery, kept.id, 0), key2(keyRecovery, kept.id, MaxJournal)
@@ -163,26 +166,37 @@ func (f *FS) loadRecoveries() error {
 		return err
 	}
 	for _, stored := range r.list {
-		c := f.Attach(ClientOptions{Hold: true, Session: &SessionOptions{Owner: stored.owner, Place: stored.place, Journal: true}})
-		c.id = stored.id
-		c.shared.Store(true)
+		c := f.findParked(stored.id, stored.owner)
+		if c == nil {
+			c = f.attachCrashed(stored)
+		} else { // its mount may have missed the ticket, and still have a journal
+			c.session.changed = map[uint64]uint64{allInodes: 0}
+		}
 		s := c.session
 		s.token.Store(stored.token)
-		s.diverged.Store(stored.diverged)
 		s.checkpointed.Store(true)
 		s.conflicts = map[uint64]*conflict{}
 		for _, ino := range stored.conflicts {
 			s.conflicts[ino] = &conflict{synced: true, durable: true}
 		}
-		s.holdsAll.Store(true)
-		s.lostAt.Store(time.Now().UnixNano())
-		s.crashed.Store(s.lostAt.Load())
-		if stored.lease {
-			f.clients.lessee.Store(c)
-		}
 		f.recoveries.list = append(f.recoveries.list, c)
 	}
 	return f.storeRecoveries(nil)
+}
+
+func (f *FS) attachCrashed(stored storedRecovery) *Client {
+	c := f.Attach(ClientOptions{Hold: true, Session: &SessionOptions{Owner: stored.owner, Place: stored.place, Journal: true}})
+	c.id = stored.id
+	c.shared.Store(true)
+	s := c.session
+	s.diverged.Store(stored.diverged)
+	s.holdsAll.Store(true)
+	s.lostAt.Store(time.Now().UnixNano())
+	s.crashed.Store(s.lostAt.Load())
+	if stored.lease {
+		f.clients.lessee.Store(c)
+	}
+	return c
 }
 
 // mark notes in a batch that it has the change of the client's request, which returns an inode or 0.
@@ -283,6 +297,21 @@ func (c *Client) hasData(m dataMark) (bool, error) {
 		return false, nil
 	}
 	return uint64(a.Size) >= m.end, err
+}
+
+// journalEmptied is for a session that resumes: only that proves that its mount has dropped the
+// entries from before the pause.
+func (c *Client) journalEmptied() error {
+	if !c.Recoverable() {
+		return nil
+	}
+	c.f.recoveries.conflicts.Lock()
+	c.session.changed = nil
+	c.f.recoveries.conflicts.Unlock()
+	c.session.marks.Store(0)
+	b := c.f.index.batch()
+	dropMarks(b, c.id)
+	return b.commit()
 }
 
 func dropMarks(b *batch, session uint64) {

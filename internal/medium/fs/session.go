@@ -18,9 +18,11 @@ import (
 // Park, Resume and CaughtUp.
 
 const (
-	// MaxPause is how long a mount waits to resume its session. The file system keeps the
+	// MaxPause is how long a mount usually waits to resume its session. The file system keeps the
 	// session twice as long, because the clocks of servers may differ.
 	MaxPause = 2 * time.Minute
+	// maxOutage is how long it keeps one without the lease, if it could not serve it meanwhile.
+	maxOutage = 24 * time.Hour
 	// lockGrace is how long a parked session may keep others from a lock, while the file system is open.
 	lockGrace = 30 * time.Second
 	// maxMissed bounds the changes, and the unlocks, that wait for one session.
@@ -194,6 +196,23 @@ func (c *Client) Suspend() {
 // untold are changes that its kernel has yet to hear of. Park returns the number that Resume
 // needs. After an error, close the client.
 func (c *Client) Park(untold []Change) (id uint64, err error) {
+	c.unregister()
+	return c.park(untold)
+}
+
+// ParkRecoverable is Park for a client that has just synced. If it has no lease and keeps a journal,
+// it stays recoverable, in case a crash loses the parked session. from is for its empty journal then.
+func (c *Client) ParkRecoverable(untold []Change) (id uint64, from Checkpoint, err error) {
+	locks := c.heldLocks(&c.f.locks)
+	if !c.sharesJournal() || !c.Recoverable() || len(locks) > maxCheckpointLocks {
+		id, err = c.Park(untold)
+		return id, Checkpoint{}, err
+	}
+	id, err = c.park(untold)
+	return id, Checkpoint{Session: c.id, Token: c.session.token.Load(), Locks: locks}, err
+}
+
+func (c *Client) park(untold []Change) (id uint64, err error) {
 	f, s := c.f, c.session
 	f.users.Add(1) // not enter, which may wait for the medium's lease
 	defer f.exit()
@@ -203,7 +222,6 @@ func (c *Client) Park(untold []Change) (id uint64, err error) {
 	if f.opts.ReadOnly {
 		return c.parkVersion()
 	}
-	c.unregister()
 	for _, ch := range untold {
 		s.keep(ch)
 	}
@@ -261,6 +279,16 @@ func (f *FS) parked() (list []*Client) {
 	return list
 }
 
+// findParked returns a parked client, or nil. lockTable.mu is held.
+func (f *FS) findParked(id uint64, owner string) *Client {
+	for _, c := range f.parked() {
+		if c.id == id && c.session.owner == owner {
+			return c
+		}
+	}
+	return nil
+}
+
 // Resume continues a parked session with new callbacks, once. recall is as for Lease. The caller
 // tells its kernel of the changes that were missed, and then calls CaughtUp.
 func (f *FS) Resume(id uint64, o ClientOptions, recall func()) (c *Client, missed []Change, err error) {
@@ -278,6 +306,10 @@ func (f *FS) Resume(id uint64, o ClientOptions, recall func()) (c *Client, misse
 		return nil, nil, err
 	}
 	s := c.session
+	if err := c.journalEmptied(); err != nil {
+		c.Close()
+		return nil, nil, err
+	}
 	f.recoveries.mu.Lock()
 	s.disconnect = o.Session.Disconnect
 	f.recoveries.mu.Unlock()
@@ -302,15 +334,15 @@ func (f *FS) unpark(id uint64, o ClientOptions) (*Client, error) {
 	if f.closing.Load() { // it would not be asked to pause again
 		return nil, fmt.Errorf("resume a mount: %w", atoll.ErrClosed)
 	}
-	for _, c := range f.parked() {
-		if s := c.session; c.id == id && s.owner == o.Session.Owner {
-			s.parked, s.place, s.pause, s.next = time.Time{}, o.Session.Place, o.Session.Pause, o.Lock
-			c.o.Demoted, c.o.MaxLocks = o.Demoted, o.MaxLocks
-			c.KeepAtime(o.KeepAtime)
-			return c, nil
-		}
+	c := f.findParked(id, o.Session.Owner)
+	if c == nil {
+		return nil, ErrNoSession
 	}
-	return nil, ErrNoSession
+	s := c.session
+	s.parked, s.place, s.pause, s.next = time.Time{}, o.Session.Place, o.Session.Pause, o.Lock
+	c.o.Demoted, c.o.MaxLocks = o.Demoted, o.MaxLocks
+	c.KeepAtime(o.KeepAtime)
+	return c, nil
 }
 
 // CaughtUp says that the kernel of a resumed client has heard of all that it missed. Only now may
@@ -352,18 +384,27 @@ func (f *FS) evict(due func(*Client) bool) {
 }
 
 // expireSessions ends parked and crashed sessions that are too old, in the way, or too far behind.
+// Those without the lease do not age while their mounts could not have come back.
 func (f *FS) expireSessions(now time.Time) {
+	if !f.Serves() {
+		f.unserved.Store(now.UnixNano())
+		return
+	}
+	served := min(now.Sub(f.opened), now.Sub(time.Unix(0, f.unserved.Load())).Abs())
 	f.evict(func(c *Client) bool {
 		s := c.session
 		age := now.Sub(s.parked).Abs()
-		return age > 2*MaxPause || s.wanted && min(age, now.Sub(f.opened)) > lockGrace || s.overflow.Load()
+		if age < maxOutage && !c.HasLease() {
+			age = min(age, served)
+		}
+		return age > 2*MaxPause || s.wanted && min(age, served) > lockGrace || s.overflow.Load()
 	})
 	f.dropCrashed(func(c *Client) bool {
 		lostAt := c.session.lostAt.Load()
 		if lostAt == 0 { // it has just been recovered
 			return false
 		}
-		age := now.Sub(time.Unix(0, lostAt)).Abs()
+		age := min(now.Sub(time.Unix(0, lostAt)).Abs(), served)
 		// Programs on the mount with the lease do not tell when they wait for a lock.
 		return age > MaxPause || age > lockGrace && f.clients.lessee.Load() != nil && len(c.Locked()) > 0
 	})

@@ -147,6 +147,22 @@ func TestSessionOfAnotherState(t *testing.T) {
 	}
 }
 
+// The time in which a file system was closed does not count against a session without the lease.
+func TestSessionOutlastsOutage(t *testing.T) {
+	r, o := newReopened(t), mountOptions(new([]Lock))
+	for outage, want := range map[time.Duration]error{time.Hour: nil, 2 * maxOutage: ErrNoSession} {
+		c := r.Attach(o)
+		id := park(t, c)
+		r.locks.mu.Lock()
+		c.session.parked = time.Now().Add(-outage)
+		r.locks.mu.Unlock()
+		r.reopen(Options{Medium: 7, Epoch: r.opts.Epoch + 1})
+		if _, _, err := r.Resume(id, o, nil); err != want {
+			t.Errorf("after %v: %v, want %v", outage, err, want)
+		}
+	}
+}
+
 // While the kernel with the lease is away nobody gets a lock, and it hears of changes before unlocks.
 func TestParkedLease(t *testing.T) {
 	var heard []Lock
