@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -47,6 +48,7 @@ func TestCSINode(t *testing.T) {
 	n := twoNodes{s, newPlugin(t, s, "a"), newPlugin(t, s, "b")}
 	t.Run("RestartsDisturbNoPod", n.restartsDisturbNoPod)
 	t.Run("DataIsNeverFormatted", n.dataIsNeverFormatted)
+	t.Run("InterruptedFormatLosesNoData", n.interruptedFormatLosesNoData)
 	t.Run("PublishNeedsThisVolumeStaged", n.publishNeedsThisVolumeStaged)
 	t.Run("LostNodeIsFenced", n.lostNodeIsFenced)
 	t.Run("DeadMountsAreRemoved", n.deadMountsAreRemoved)
@@ -59,6 +61,8 @@ func TestCSINode(t *testing.T) {
 	t.Run("OwnersLast", n.ownersLast)
 	t.Run("ReadOnlyAndFlags", n.readOnlyAndFlags)
 	t.Run("PlainUserCannotMountForANode", n.plainUserCannotMountForANode)
+	t.Run("DeleteAtAnotherServer", n.deleteAtAnotherServer)
+	t.Run("NewPasswordEndsPlugin", n.newPasswordEndsPlugin)
 }
 
 // put writes at the start of a file or device, and syncs.
@@ -161,6 +165,69 @@ func (n twoNodes) dataIsNeverFormatted(t *testing.T) {
 	wantCode(t, damaged.stage(t.Context()), codes.FailedPrecondition, "has data at byte")
 }
 
+// Somebody writes to a volume between an interrupted format and its repetition.
+func (n twoNodes) interruptedFormatLosesNoData(t *testing.T) {
+	interrupted := func(name string, off int64) *claim {
+		c := n.a.claim(t, name, "ext4", 16, "")
+		note := &atollv1.SetPropertiesRequest{Path: c.name, Properties: map[string]string{"csi.formatting": "true"}}
+		_, err := driver.Call(t.Context(), n.client(t, "kubernetes").Names.SetProperties, note)
+		must(t, err)
+		n.server.writeVolume(c.name, off, []byte(strings.Repeat("data", 1024)))
+		return c
+	}
+	wantCode(t, interrupted("foreign", 0).stage(t.Context()), codes.FailedPrecondition, "has data at byte 0")
+
+	c := interrupted("doubtful", 64<<10)
+	before := n.server.volumeSum(c.name)
+	must(t, put(c.use()+"/f", "formatted"))
+	if n.server.volumeSum(c.name+"@last") != before {
+		t.Error("no version has what was formatted over")
+	}
+}
+
+// Only a medium's primary knows who uses it.
+func (n twoNodes) deleteAtAnotherServer(t *testing.T) {
+	controller := newPlugin(t, (&cluster{t: t, all: []*server{n.server}}).join("gateway"), "controller")
+	for _, kind := range []string{"block", "shared"} {
+		for _, snapshots := range []bool{false, true} {
+			c := n.a.claim(t, fmt.Sprint("deleted-", kind, "-", snapshots), kind, 16, "")
+			n.server.atoll("move", c.name, "--to", n.server.api())
+			file, snapshot := c.use()+map[string]string{"shared": "/f"}[kind], ""
+			if snapshots {
+				snapshot = c.snapshot(fmt.Sprint("of-deleted-", kind))
+			}
+			remove := func() error {
+				_, err := controller.DeleteVolume(t.Context(), &spec.DeleteVolumeRequest{VolumeId: c.id})
+				return err
+			}
+			wantCode(t, remove(), codes.FailedPrecondition, "")
+			must(t, put(file, "still in use"))
+			c.remove()
+			eventually(t, "the primary has seen its client leave", func() bool { return remove() == nil })
+			if snapshots {
+				_, err := controller.DeleteSnapshot(t.Context(), &spec.DeleteSnapshotRequest{SnapshotId: snapshot})
+				must(t, err)
+			}
+		}
+	}
+	if left := n.server.atoll("ls", "-q", "kubernetes") + n.server.atoll("trash", "ls", "-q"); strings.Contains(left, "deleted-") {
+		t.Errorf("left: %s", left)
+	}
+}
+
+// Its restart gives the helpers the new password. An idle plugin leaves none on the node.
+func (n twoNodes) newPasswordEndsPlugin(t *testing.T) {
+	copied := n.b.dir + "/state/atoll_password_file"
+	wantText(t, copied, "secret")
+	must(t, os.WriteFile(n.b.dir+"/password", []byte("changed"), 0o600))
+	eventually(t, "the plugin ends", func() bool { return strings.Contains(n.b.log.tail(5), "has changed") })
+	if _, err := os.Stat(copied); n.b.cmd.Wait() == nil || err == nil {
+		t.Errorf("it ends with %v, and the copy of its password: %v", n.b.cmd.ProcessState, err)
+	}
+	n.b.start(t)
+	wantText(t, copied, "changed")
+}
+
 func (n twoNodes) client(t *testing.T, user string) *api.Client {
 	c, err := api.NewClient(n.server.api(), api.Credential{User: user, Password: "secret"}, nil)
 	must(t, err)
@@ -251,7 +318,7 @@ func (n twoNodes) stuckStageIsEnded(t *testing.T) {
 	c, mkfs := n.a.claim(t, "stuck", "ext4", 16, ""), n.a.dir+"/bin/mkfs.ext4"
 	script := `#!/bin/sh
 for device; do :; done
-echo half | dd of=$device conv=fsync
+echo half | dd of=$device bs=4096 seek=1 conv=fsync
 touch $0.started
 until [ -e $0.go ]; do sleep 0.05; done
 exec dd if=$0 of=$device conv=fsync`

@@ -39,7 +39,12 @@ func TestCSISanity(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			r := command(t, environ(dir), "", sanity, "--csi.endpoint", "unix://"+endpoint, "--csi.testvolumeaccesstype", c.accessType,
+			// What is skipped needs an attacher, topology, or listings of health.
+			skip, want := "^$", "map[passed:90 pending:1 skipped:12]"
+			if c.name == "shared" { // or ReadWriteOncePod, which a file system refuses
+				skip, want = "single node single writer", "map[passed:89 pending:1 skipped:13]"
+			}
+			r := command(t, environ(dir), "", sanity, "--ginkgo.skip", skip, "--csi.endpoint", "unix://"+endpoint, "--csi.testvolumeaccesstype", c.accessType,
 				"--csi.mountdir", file("target"), "--csi.stagingdir", file("staging"),
 				"--csi.testvolumesize", fmt.Sprint(32<<20), "--csi.testvolumeexpandsize", fmt.Sprint(64<<20),
 				"--csi.testvolumeparameters", file("parameters"), "--csi.testvolumemutableparameters", file("mutable"),
@@ -47,8 +52,6 @@ func TestCSISanity(t *testing.T) {
 			if r.code != 0 {
 				t.Fatalf("exit code %d\n%s%s", r.code, r.out, r.err)
 			}
-			// What is skipped needs an attacher, topology, or listings of health.
-			const want = "map[passed:90 pending:1 skipped:12]"
 			if states, skipped := sanityResults(t, file("report")); fmt.Sprint(states) != want {
 				t.Errorf("got %v, want %s; skipped:\n%s", states, want, strings.Join(skipped, "\n"))
 			}

@@ -49,6 +49,10 @@ func TestFieldExpiryAcrossReleases(t *testing.T) {
 	restart(first, atollPath)
 	want(first, "HMSET h a 1", "OK") // which makes it the primary
 	want(first, expire, refusal)
+	addDriver := []string{"user", "add", "kubernetes", "--directory", "kubernetes", "--no-password"}
+	if r := first.try(addDriver...); r.code == 0 || !strings.Contains(r.err, "needs format level") { // the release would ignore the limit
+		t.Errorf("a user with a directory beside the release: %+v", r)
+	}
 	restart(first, released)
 	want(first, "HGETALL h", "a 1")
 
@@ -60,6 +64,7 @@ func TestFieldExpiryAcrossReleases(t *testing.T) {
 	want(second, expire, "1")
 	want(first, "HEXPIRETIME h FIELDS 1 a", "9999999999")
 	first.atoll("db", "check", "db0")
+	eventually(t, "a user can have a directory", func() bool { return first.try(addDriver...).code == 0 })
 	for header, flag := range map[string]string{"REDIS0012": "--valkey=false", "VALKEY080": "--valkey"} {
 		if file := second.atoll("db", "export", "db0", "-", flag); !strings.HasPrefix(file, header) {
 			t.Errorf("with %s the export is %q", flag, file)

@@ -3,9 +3,11 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/cli"
 	"github.com/atollstore/atoll/internal/cli/client"
@@ -90,6 +93,9 @@ func (f *csiFlags) check() error {
 	return nil
 }
 
+// credentialPoll is how often the driver looks whether its credential has changed.
+const credentialPoll = 2 * time.Second
+
 func (f *csiFlags) run(ctx context.Context, app *cli.App) (err error) {
 	if err := f.check(); err != nil {
 		return err
@@ -104,6 +110,10 @@ func (f *csiFlags) run(ctx context.Context, app *cli.App) (err error) {
 		return err
 	}
 	defer o.Cluster.API.Close()
+	_, login, err := app.CopyLogin()
+	if err != nil {
+		return err
+	}
 	if slices.Contains(f.services, "node") {
 		if f.nodeID == "" {
 			if f.nodeID, err = os.Hostname(); err != nil {
@@ -123,10 +133,16 @@ func (f *csiFlags) run(ctx context.Context, app *cli.App) (err error) {
 	}
 	defer server.Close()
 	o.Log.Info("driver started", "endpoint", o.Endpoint, "services", strings.Join(f.services, ","), "directory", f.directory, "version", o.Version)
-	select {
-	case <-ctx.Done():
-		return nil
-	case err := <-server.Failed():
-		return err
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case err := <-server.Failed():
+			return err
+		case <-time.After(credentialPoll):
+		}
+		if _, now, err := app.CopyLogin(); err == nil && !maps.EqualFunc(login, now, bytes.Equal) {
+			return fmt.Errorf("the password or the CA has changed; exiting, to be restarted with the new one: %w", atoll.ErrUnavailable)
+		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"github.com/spf13/cobra"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/cli"
 	"github.com/atollstore/atoll/internal/cli/client"
@@ -30,7 +31,12 @@ func (f *nodeFlags) add(app *cli.App, cmd *cobra.Command) {
 	flags.IntVar(&o.HostPID, "host-pid", 0, "node: run helpers in the namespaces and cgroups of this process, usually 1 (default: the plugin's own)")
 	client.DurationVar(flags, &o.FenceAfter, "fence-after", 20*time.Second, "node: how long another node must be disconnected from a volume before it is fenced")
 	client.DurationVar(flags, &o.IOTimeout, "io-timeout", replay.DefaultTimeout, "node: how long requests wait for an unreachable volume before they fail")
-	cmd.AddCommand(csiHelperCommand(app))
+	cmd.AddCommand(csiHelperCommand(app), &cobra.Command{
+		Use: "check-disk DIR HOST_DIR", Short: "Check that a server's directory is on a disk of its own", Hidden: true, Args: cobra.ExactArgs(2),
+		RunE: func(_ *cobra.Command, args []string) error {
+			return api.WithHint(node.CheckDisk(args[0], args[1]), "mount it; for a bind mount or a plain directory, set server.checkDisks=false")
+		},
+	})
 }
 
 func (f *nodeFlags) start(_ context.Context, app *cli.App, cluster *driver.Cluster, nodeID string, log *slog.Logger) (spec.NodeServer, io.Closer, error) {

@@ -81,7 +81,12 @@ func TestParameters(t *testing.T) {
 	multiNodeBlock.VolumeCapabilities[0].AccessMode.Mode = spec.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER
 	sharedExt4.VolumeCapabilities = mountCapability(spec.VolumeCapability_AccessMode_MULTI_NODE_MULTI_WRITER, "ext4")
 	btrfs.VolumeCapabilities = mountCapability(spec.VolumeCapability_AccessMode_SINGLE_NODE_WRITER, "btrfs")
+	sharedOnce, sharedOncePod := with(blockClaim("x", mib), "kind=fs"), with(blockClaim("x", mib), "kind=fs")
+	sharedOnce.VolumeCapabilities = mountCapability(spec.VolumeCapability_AccessMode_SINGLE_NODE_MULTI_WRITER, "")
+	sharedOncePod.VolumeCapabilities = mountCapability(spec.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER, "")
 	for text, r := range map[string]*spec.CreateVolumeRequest{
+		"kept to one node":             sharedOnce,
+		"use ReadWriteMany":            sharedOncePod,
 		`unknown parameter "replicas"`: with(blockClaim("x", mib), "replicas=2"),
 		"parameter cache":              with(blockClaim("x", mib), "cache=none"),
 		"parameter iops":               with(blockClaim("x", mib), "iops=many"),

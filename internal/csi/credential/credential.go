@@ -24,7 +24,7 @@ const (
 )
 
 const (
-	// syncEvery is how long a new CA may take to reach the Secret.
+	// syncEvery is how long a new CA may take to reach the Secret, and a new password the user.
 	syncEvery   = time.Minute
 	syncTimeout = time.Minute
 	retryPause  = 2 * time.Second
@@ -36,8 +36,6 @@ type Keeper struct {
 	Secret          *Secret
 	User, Directory string
 	Log             *slog.Logger
-
-	applied string // the password that the user is known to have
 }
 
 // Run keeps them in agreement until ctx ends. It retries after every error: if its container
@@ -79,11 +77,8 @@ func (k *Keeper) sync(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if password := string(secret.Data[passwordKey]); password != k.applied {
-		if err := k.ensureUser(ctx, password); err != nil {
-			return err
-		}
-		k.applied = password
+	if err := k.ensureUser(ctx, string(secret.Data[passwordKey])); err != nil {
+		return err
 	}
 	if ca := strings.Join(pems, ""); ca != string(secret.Data[caKey]) {
 		_, err = k.Secret.set(ctx, secret, caKey, ca)

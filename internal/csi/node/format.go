@@ -59,8 +59,8 @@ func (s *Service) prepare(ctx context.Context, v *volume) (fsType string, err er
 }
 
 // inspect returns the type of a volume's file system, or "" if it may be formatted. Any other
-// content is an error. A whole file system is kept even after an unfinished format, since somebody
-// else may have made it: mkfs.ext4 writes its superblock last, and mkfs.xfs clears a flag in it.
+// content is an error, also after an unfinished format, since somebody else may have written it.
+// mkfs.ext4 writes its first block last, and mkfs.xfs clears a flag in it.
 func (s *Service) inspect(ctx context.Context, v *volume, described *atollv1.Volume, unfinished bool) (fsType string, err error) {
 	head, err := readHead(v.Device)
 	if err != nil {
@@ -68,10 +68,8 @@ func (s *Service) inspect(ctx context.Context, v *volume, described *atollv1.Vol
 	}
 	const xfsInProgress = 126 // the offset of sb_inprogress
 	fsType = identify(head)
-	if unfinished && (fsType == "" || fsType == driver.XFS && head[xfsInProgress] != 0) {
-		return "", nil
-	}
-	if fsType != "" {
+	unfinished = unfinished && (bytes.Count(head, []byte{0}) == len(head) || fsType == driver.XFS && head[xfsInProgress] != 0)
+	if fsType != "" && !unfinished {
 		if want := v.Access.FSType; want != "" && want != fsType {
 			return "", fmt.Errorf("it holds %s, not %s: %w", fsType, want, atoll.ErrUnsupported)
 		}
@@ -81,10 +79,23 @@ func (s *Service) inspect(ctx context.Context, v *volume, described *atollv1.Vol
 	if err != nil {
 		return "", fmt.Errorf("check whether it is blank: %w", err)
 	}
-	if at >= 0 {
+	if at >= 0 && unfinished {
+		return "", s.keepLeftovers(ctx, v)
+	} else if at >= 0 {
 		return "", fmt.Errorf("it has data at byte %d but neither ext4 nor XFS, and is not formatted; use it as a block volume: %w", at, atoll.ErrUnsupported)
 	}
 	return "", nil
+}
+
+// keepLeftovers takes a version of what looks like an unfinished format. Nothing proves that all of
+// it is from mkfs.
+func (s *Service) keepLeftovers(ctx context.Context, v *volume) error {
+	request := &atollv1.CreateVersionRequest{Media: []string{v.Name}, Name: "before-format-" + v.Attachment, Memo: "what an interrupted format had left"}
+	if _, err := driver.Call(ctx, s.o.Cluster.API.Versions.CreateVersion, request); err != nil {
+		return fmt.Errorf("keep what an interrupted format has left: %w", err)
+	}
+	s.o.Log.Warn("interrupted format is repeated", "volume", v.ID, "name", v.Name, "kept", request.Name)
+	return nil
 }
 
 // firstData returns the offset of a volume's first byte that is not zero, -1 if it has none.

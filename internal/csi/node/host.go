@@ -59,12 +59,25 @@ func sameFile(a, b string) bool {
 
 func (s *Service) program() string { return filepath.Join(s.o.StateDir, "atoll") }
 
+func (s *Service) copyOf(variable string) string {
+	return filepath.Join(s.o.StateDir, strings.ToLower(variable))
+}
+
+// uninstall undoes install.
+func (s *Service) uninstall() error {
+	err := os.RemoveAll(s.program())
+	for variable := range s.o.Files {
+		err = errors.Join(err, os.RemoveAll(s.copyOf(variable)))
+	}
+	return err
+}
+
 // install copies this program and the credential to the state directory. Running helpers keep the
 // program that they were started from, and read the new credential when they next need one.
 func (s *Service) install() error {
 	s.o.Env = append(slices.Clone(s.o.Env), "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
 	for variable, content := range s.o.Files {
-		path := filepath.Join(s.o.StateDir, strings.ToLower(variable))
+		path := s.copyOf(variable)
 		if err := replaceFile(path, bytes.NewReader(content), 0o600); err != nil {
 			return err
 		}

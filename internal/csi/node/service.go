@@ -33,7 +33,7 @@ type Options struct {
 	HostPID int
 	// FenceAfter is how long another node's attachment must be disconnected before it is fenced.
 	FenceAfter time.Duration
-	// IOTimeout is how long a device's requests wait for the cluster.
+	// IOTimeout is how long the requests of a device or a mount wait for the cluster.
 	IOTimeout time.Duration
 
 	// HelperArgs make this program call BeginJob with a further argument, and do that job.
@@ -94,13 +94,17 @@ func New(o Options) (*Service, error) {
 	return s, nil
 }
 
-// Close thaws what is frozen. Staged volumes stay as they are.
+// Close thaws what is frozen. Staged volumes stay as they are. Without any, it leaves no credential
+// on the node.
 func (s *Service) Close() error {
 	s.mu.Lock()
 	s.stop()
 	s.mu.Unlock()
 	s.wg.Wait()
-	return nil
+	if staged, err := os.ReadDir(filepath.Join(s.o.StateDir, "volumes")); err != nil || len(staged) > 0 {
+		return nil
+	}
+	return s.uninstall()
 }
 
 // NodeGetInfo implements spec.NodeServer.
