@@ -54,6 +54,8 @@ func (g *guest) run() error {
 		return g.blockdev()
 	case "attach":
 		return g.attach()
+	case "csi":
+		return g.csi()
 	}
 	return fmt.Errorf("no such task")
 }
