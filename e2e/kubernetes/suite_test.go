@@ -38,10 +38,13 @@ func TestKubernetes(t *testing.T) {
 		run  func(cluster)
 	}{
 		{"chart", checkChart},
+		{"unmounted disk", refuseUnmountedDisk},
 		{"install", install},
+		{"capacity", checkCapacity},
 		{"credential", checkCredential},
 		{"write", s.write},
 		{"share", s.share},
+		{"fsGroup", s.fsGroup},
 		{"snapshot", s.snapshot},
 		{"clone", s.clone},
 		{"group", s.groupSnapshot},
@@ -61,14 +64,28 @@ func TestKubernetes(t *testing.T) {
 // helm installs or upgrades the release.
 func (c cluster) helm(flags ...string) {
 	c.Helper()
-	c.run("", append([]string{"helm", "upgrade", "--install", "atoll", chart, "-n", namespace, "--create-namespace",
-		"-f", "testdata/values.yaml", "--set", "driver.kubeletDir=" + sandbox("kubelet"), "--wait", "--timeout", patience.String()}, flags...)...)
+	c.check(tryHelm(append(flags, "--wait", "--timeout", patience.String())...))
+}
+
+func tryHelm(flags ...string) error {
+	_, err := try("", append([]string{"helm", "upgrade", "--install", "atoll", chart, "-n", namespace, "--create-namespace",
+		"-f", "testdata/values.yaml", "--set", "driver.kubeletDir=" + sandbox("kubelet")}, flags...)...)
+	return err
+}
+
+// awaitReadyServers waits until the StatefulSet, which the chart asks, has this number.
+func (c cluster) awaitReadyServers(count int) {
+	c.Helper()
+	c.kubectl("-n", namespace, "wait", "statefulset/atoll-server", fmt.Sprint("--for=jsonpath={.status.readyReplicas}=", count), "--timeout", patience.String())
 }
 
 func (c cluster) uninstall() {
 	c.Helper()
 	c.run("", "helm", "uninstall", "atoll", "-n", namespace)
 	c.components(0)
+	if left, _ := filepath.Glob(sandbox("kubelet/plugins/csi.atollstore.io/state/atoll*")); len(left) > 0 {
+		c.Errorf("left on the node: %q", left)
+	}
 }
 
 func serverValues() []string {
@@ -106,6 +123,14 @@ func checkChart(c cluster) {
 	manifests, err := template(onClaims)
 	c.check(err)
 	c.run(manifests, "kubectl", "apply", "--dry-run=server", "-f", "-")
+	manifests, err = template(onClaims + ",snapshots.enabled=true,snapshots.metadata=true,server.updateStrategy=OnDelete")
+	c.check(err)
+	objects := strings.Split(manifests, "\n---\n")
+	known := slices.DeleteFunc(slices.Clone(objects), func(object string) bool { return strings.Contains(object, "kind: SnapshotMetadataService") })
+	if len(known) != len(objects)-1 || !strings.Contains(manifests, "csi-snapshot-metadata:") { // this cluster lacks its CRD
+		c.Errorf("no SnapshotMetadataService or no sidecar:\n%s", manifests)
+	}
+	c.run(strings.Join(known, "\n---\n"), "kubectl", "apply", "--dry-run=server", "-f", "-")
 	manifests, err = template(onClaims + ",prometheus.rules=true,prometheus.podMonitor=true,prometheus.labels.release=x")
 	if err != nil || !strings.Contains(manifests, "node {{ $labels.node }} is down") || !strings.Contains(manifests, "kind: PodMonitor") {
 		c.Errorf("no rules or no monitor: %v\n%s", err, manifests)
@@ -114,6 +139,7 @@ func checkChart(c cluster) {
 		"server.enabled=true":                                "exactly one of",
 		onClaims + ",server.nodes={a}":                       "exactly one of",
 		onClaims + ",server.disks={/mnt/a}":                  "requires server.nodes",
+		onClaims + ",snapshots.metadata=true":                "requires snapshots",
 		onClaims + ",image.name=":                            "set image.name",
 		onClaims + ",server.settings.listen=x":               "set by the chart",
 		onClaims + ",external.server=https://a:7400":         "requires server.enabled=false",
@@ -126,6 +152,36 @@ func checkChart(c cluster) {
 			c.Errorf("%s: %v, want %q", values, err, want)
 		}
 	}
+}
+
+// refuseUnmountedDisk installs before the servers' disk is mounted, and then mounts it.
+func refuseUnmountedDisk(c cluster) {
+	c.check(tryHelm(serverValues()...))
+	for i := range 3 {
+		c.eventually(func() error {
+			log, err := try("", "kubectl", "-n", namespace, "logs", fmt.Sprint("atoll-server-", i), "-c", "check-disk0")
+			if !strings.Contains(log, "no disk is mounted at "+sandbox("disk")) {
+				return errors.Join(errors.New(log), err)
+			}
+			return nil
+		})
+	}
+	if written, _ := filepath.Glob(sandbox("d*/atoll-server-*/*")); len(written) > 0 {
+		c.Errorf("a server has written %q", written)
+	}
+	c.check(unix.Mount("disk", sandbox("disk"), "tmpfs", 0, ""))
+	c.components(allPods)
+	c.awaitReadyServers(3)
+}
+
+func checkCapacity(c cluster) {
+	c.eventually(func() error {
+		out := c.kubectl("-n", namespace, "get", "csistoragecapacities", "-o", `jsonpath={range .items[*]}{.storageClassName}={.capacity} {end}`)
+		if len(strings.Fields(out)) != 4 || strings.Contains(out+" ", "= ") || strings.Contains(out+" ", "=0 ") {
+			return fmt.Errorf("want free space for four classes: %s", out)
+		}
+		return nil
+	})
 }
 
 func install(c cluster) {
@@ -143,6 +199,7 @@ func install(c cluster) {
 func checkCredential(c cluster) {
 	driver := []string{"kubectl", "-n", namespace, "exec", "deployment/atoll-controller", "--"}
 	c.run("", append(driver, "atoll", "ls", "kubernetes")...)
+	c.run("", append(driver, "sh", "-c", "test ! -e /var/run/secrets/kubernetes.io/serviceaccount/token")...)
 	for _, command := range []string{
 		"atoll volume create outside 1G", "atoll token create", "atoll user add other --no-password",
 		"env -u ATOLL_USER -u ATOLL_PASSWORD_FILE atoll ls",
@@ -177,13 +234,32 @@ func (s *suite) remount(c cluster) {
 }
 
 func (s *suite) share(c cluster) {
-	c.createPod("second", claim{name: shared, class: shared})
+	c.createPod("second", claim{name: shared, class: shared}, "OnRootMismatch")
 	c.awaitPod("second")
 	c.sh(shared, "echo first >>/data/log")
 	c.sh("second", "echo second >>/data/log")
 	c.remove("pod", "second")
 	if got := c.sh(shared, "cat /data/log; stat -c %u /data/log"); got != "first\nsecond\n1000" {
 		c.Errorf("the shared file and its owner: %q", got)
+	}
+}
+
+// fsGroup shows by a file of another group whether kubelet has walked a claim for a new pod.
+func (s *suite) fsGroup(c cluster) {
+	for _, k := range s.claims {
+		if k.class == block {
+			continue
+		}
+		c.sh(k.name, "touch /data/other; chgrp 1000 /data/other")
+		for _, policy := range []string{"OnRootMismatch", "Always"} {
+			c.createPod("second", k, policy)
+			c.awaitPod("second")
+			walked := c.sh("second", "stat -c %g /data/other") == "2000"
+			if walked != (policy == "Always" && k.class != shared) {
+				c.Errorf("class %s with %s: walked is %v", k.class, policy, walked)
+			}
+			c.remove("pod", "second")
+		}
 	}
 }
 
@@ -298,11 +374,22 @@ func (s *suite) failures(c cluster) {
 	step("plugin deleted", func(c cluster) {
 		c.remove("-n", namespace, "pods", "-l", "app.kubernetes.io/component in (node, controller)")
 	})
+	step("new password", changePassword)
+	step("no upgrade while a server hangs", func(c cluster) {
+		server := processes("ATOLL_ADVERTISE=atoll-server-0.")[0]
+		c.check(unix.Kill(server, unix.SIGSTOP))
+		defer func() { c.check(unix.Kill(server, unix.SIGCONT)) }()
+		c.awaitReadyServers(2)
+		if err := tryHelm(serverValues()...); err == nil || !strings.Contains(err.Error(), "of 3 servers are ready") {
+			c.Errorf("the upgrade: %v", err)
+		}
+	})
 	for i := range 3 {
 		step(fmt.Sprintf("server %d killed", i), func(c cluster) { crashServer(c, i) })
 	}
 	step("upgrade", func(c cluster) {
 		before := c.components(allPods)
+		c.awaitReadyServers(3)
 		c.helm(append(serverValues(), "--set", "server.settings.repair-after=9m,driver.fenceAfter=21s")...)
 		c.kubectl("-n", namespace, "rollout", "status", "statefulset/atoll-server")
 		c.expectNewAddresses(before)
@@ -321,6 +408,20 @@ func (s *suite) failures(c cluster) {
 	for i, k := range s.claims {
 		c.expectBlocks(k, blocks[i])
 	}
+}
+
+// changePassword returns when the driver and its helpers have the new one.
+func changePassword(c cluster) {
+	const password = "another one for this test"
+	c.kubectl("-n", namespace, "patch", "secret", "atoll-driver", "-p", `{"stringData": {"password": "`+password+`"}}`)
+	c.eventually(func() error {
+		if copied, _ := os.ReadFile(sandbox("kubelet/plugins/csi.atollstore.io/state/atoll_password_file")); string(copied) != password {
+			return errors.New("the helpers have the old password")
+		}
+		_, err := try("", "kubectl", "-n", namespace, "exec", "deployment/atoll-controller", "--", "sh", "-ec",
+			`read -r now </etc/atoll-driver/password || true; test "$now" = "$0"; atoll ls kubernetes`, password)
+		return err
+	})
 }
 
 func (c cluster) expectNewAddresses(before []pod) {

@@ -44,7 +44,7 @@ spec:
   volumeMode: %s
   resources: {requests: {storage: %s}}
   dataSource: %s`, k.name, k.class, access, mode, k.size, k.source)
-		c.createPod(k.name, k)
+		c.createPod(k.name, k, "OnRootMismatch")
 	}
 	for _, k := range claims {
 		c.awaitPod(k.name)
@@ -52,9 +52,9 @@ spec:
 }
 
 // createPod creates an idle pod with the claim at /data. It runs as a plain user, except on a device.
-func (c cluster) createPod(name string, k claim) {
+func (c cluster) createPod(name string, k claim, groupPolicy string) {
 	c.Helper()
-	mount, user := "volumeMounts: [{name: data, mountPath: /data}]", "{runAsUser: 1000, runAsGroup: 1000, fsGroup: 2000, fsGroupChangePolicy: OnRootMismatch}"
+	mount, user := "volumeMounts: [{name: data, mountPath: /data}]", "{runAsUser: 1000, runAsGroup: 1000, fsGroup: 2000, fsGroupChangePolicy: "+groupPolicy+"}"
 	if k.class == block {
 		mount, user = "volumeDevices: [{name: data, devicePath: /data}]", "{}"
 	}

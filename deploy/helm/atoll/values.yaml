@@ -20,6 +20,8 @@ server:
   dataDir: /var/lib/atoll-kubernetes
   # On each node: the mount points of the disks, such as [/mnt/a, /mnt/b]. Fixed after the install.
   disks: []
+  # A server does not start unless a whole file system is mounted at each of them.
+  checkDisks: true
 
   # Instead of nodes: this many servers on different nodes, each on a claim of a class of local disks.
   claims:
@@ -36,6 +38,8 @@ server:
   existingPeerSecret: ""
   # How long an upgraded server must be ready before the next one stops: longer than DNS caches its old address.
   minReadySeconds: 45
+  # RollingUpdate refuses to upgrade while some servers are down. With OnDelete, you delete their pods yourself.
+  updateStrategy: RollingUpdate
   priorityClassName: system-cluster-critical
   tolerations: []
 
@@ -54,6 +58,8 @@ driver:
   fenceAfter: 20s
   # kubelet applies a pod's fsGroup to ext4 and XFS, and never walks a shared file system.
   fsGroupPolicy: ReadWriteOnceWithFSType
+  # Publish each class's free space as a CSIStorageCapacity.
+  storageCapacity: false
   controller:
     resources:
       requests: {cpu: 20m, memory: 64Mi}
@@ -75,6 +81,7 @@ sidecars:
   provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.4.1
   resizer: registry.k8s.io/sig-storage/csi-resizer:v2.3.1
   snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.7.1
+  snapshotMetadata: registry.k8s.io/sig-storage/csi-snapshot-metadata:v1.1.0
   resources:
     requests: {cpu: 10m, memory: 32Mi}
 
@@ -98,6 +105,8 @@ snapshots:
   className: atoll
   deletionPolicy: Delete
   parameters: {}
+  # Changed-block tracking for backup programs; the cluster must have the CRD SnapshotMetadataService.
+  metadata: false
 
 # Both need the Prometheus operator.
 prometheus:

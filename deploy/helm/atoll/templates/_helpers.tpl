@@ -72,6 +72,22 @@ securityContext:
       - {key: ca.crt, path: ca.crt}
 {{- end }}
 
+{{/* The pod's service account, for only those containers that call Kubernetes. */}}
+{{- define "atoll.accountVolume" -}}
+- name: service-account
+  projected:
+    sources:
+      - serviceAccountToken: {path: token}
+      - configMap: {name: kube-root-ca.crt}
+      - downwardAPI:
+          items:
+            - {path: namespace, fieldRef: {fieldPath: metadata.namespace}}
+{{- end }}
+
+{{- define "atoll.accountMount" -}}
+- {name: service-account, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+{{- end }}
+
 {{/* The argument is the driver's socket. */}}
 {{- define "atoll.driverProbe" -}}
 livenessProbe:

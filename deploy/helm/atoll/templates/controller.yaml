@@ -1,5 +1,9 @@
 {{- $d := .Values.driver }}
 {{- $sidecars := dict "provisioner" (list) "resizer" (list "--handle-volume-inuse-error=false") }}
+{{- if $d.storageCapacity }}
+{{- /* The objects belong to the Deployment, two owners above the pod. */}}
+{{- $_ := set $sidecars "provisioner" (list "--enable-capacity" "--capacity-for-immediate-binding" "--capacity-ownerref-level=2") }}
+{{- end }}
 {{- if include "atoll.snapshots" . }}
 {{- $_ := set $sidecars "snapshotter" (list (printf "--feature-gates=CSIVolumeGroupSnapshot=%t" .Values.snapshots.groups)) }}
 {{- end }}
@@ -21,6 +25,7 @@ spec:
         kubectl.kubernetes.io/default-container: driver
     spec:
       serviceAccountName: atoll-controller
+      automountServiceAccountToken: false
       enableServiceLinks: false
       imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
       priorityClassName: {{ $d.controller.priorityClassName | quote }}
@@ -61,11 +66,42 @@ spec:
             {{- range $args }}
             - {{ . }}
             {{- end }}
+          env:
+            - name: NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
           resources: {{ toJson $.Values.sidecars.resources }}
           volumeMounts:
             - {name: socket, mountPath: /csi}
+            {{- include "atoll.accountMount" $ | nindent 12 }}
+        {{- end }}
+        {{- if .Values.snapshots.metadata }}
+        - name: snapshot-metadata
+          image: {{ .Values.sidecars.snapshotMetadata | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "atoll.unprivileged" . | nindent 10 }}
+          args:
+            - --csi-address=/csi/csi.sock
+            - --port=50051
+            - --tls-cert=/etc/tls/tls.crt
+            - --tls-key=/etc/tls/tls.key
+            # It has no authentication.
+            - --http-endpoint=127.0.0.1:8080
+          ports:
+            - {name: metadata, containerPort: 50051}
+          resources: {{ toJson .Values.sidecars.resources }}
+          volumeMounts:
+            - {name: socket, mountPath: /csi}
+            - {name: metadata-tls, mountPath: /etc/tls, readOnly: true}
+            {{- include "atoll.accountMount" . | nindent 12 }}
         {{- end }}
       volumes:
         - name: socket
           emptyDir: {}
         {{- include "atoll.credentialVolume" . | nindent 8 }}
+        {{- include "atoll.accountVolume" . | nindent 8 }}
+        {{- if .Values.snapshots.metadata }}
+        - name: metadata-tls
+          secret: {secretName: atoll-snapshot-metadata, defaultMode: 0440}
+        {{- end }}

@@ -29,6 +29,13 @@
 {{- end }}
 {{- $_ := set $settings $key $value }}
 {{- end }}
+{{- /* A rolling update stops the last server without a look at the others, and ignores the disruption budget. */}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace "atoll-server" }}
+{{- $ready := dig "status" "readyReplicas" 0 $running | int }}
+{{- $wanted := dig "spec" "replicas" 0 $running | int }}
+{{- if and (eq $s.updateStrategy "RollingUpdate") (gt $ready 0) (lt $ready $wanted) }}
+{{- fail (printf "only %d of %d servers are ready, and stopping another could cost the quorum; wait, or set server.updateStrategy=OnDelete" $ready $wanted) }}
+{{- end }}
 # The list is not in the pods' template, so that adding a server restarts no other.
 apiVersion: v1
 kind: ConfigMap
@@ -49,6 +56,7 @@ spec:
   # No server is ready before a majority runs.
   podManagementPolicy: Parallel
   minReadySeconds: {{ $s.minReadySeconds }}
+  updateStrategy: {{ ternary "{type: OnDelete}" "{type: RollingUpdate, rollingUpdate: {partition: 0}}" (eq $s.updateStrategy "OnDelete") }}
   selector:
     matchLabels: {{- include "atoll.selector" "server" | nindent 6 }}
   template:
@@ -75,6 +83,19 @@ spec:
       {{- end }}
       securityContext:
         seccompProfile: {type: RuntimeDefault}
+      {{- if and $s.disks $s.checkDisks }}
+      initContainers:
+        {{- range $i, $dir := $s.disks }}
+        - name: check-disk{{ $i }}
+          {{- include "atoll.image" $ | nindent 10 }}
+          {{- include "atoll.unprivileged" $ | nindent 10 }}
+          args: [csi, check-disk, /disk, {{ $dir | quote }}]
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources: {{ toJson $.Values.sidecars.resources }}
+          volumeMounts:
+            - {name: disk{{ $i }}, mountPath: /disk, readOnly: true}
+        {{- end }}
+      {{- end }}
       containers:
         - name: server
           {{- include "atoll.image" . | nindent 10 }}
@@ -127,7 +148,7 @@ spec:
           resources: {{ toJson .Values.sidecars.resources }}
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
-            - {name: service-account, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+            {{- include "atoll.accountMount" . | nindent 12 }}
       volumes:
         - name: tmp
           emptyDir: {}
@@ -135,14 +156,7 @@ spec:
           secret:
             secretName: {{ $s.existingPeerSecret | default "atoll-peers" | quote }}
             defaultMode: 0400
-        - name: service-account
-          projected:
-            sources:
-              - serviceAccountToken: {path: token}
-              - configMap: {name: kube-root-ca.crt}
-              - downwardAPI:
-                  items:
-                    - {path: namespace, fieldRef: {fieldPath: metadata.namespace}}
+        {{- include "atoll.accountVolume" . | nindent 8 }}
   volumeClaimTemplates:
     {{- range $claims }}
     - metadata:
