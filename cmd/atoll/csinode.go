@@ -30,7 +30,7 @@ func (f *nodeFlags) add(app *cli.App, cmd *cobra.Command) {
 	flags.Lookup("state-dir").DefValue = "" // too wide for the help
 	flags.IntVar(&o.HostPID, "host-pid", 0, "node: run helpers in the namespaces and cgroups of this process, usually 1 (default: the plugin's own)")
 	client.DurationVar(flags, &o.FenceAfter, "fence-after", 20*time.Second, "node: how long another node must be disconnected from a volume before it is fenced")
-	client.DurationVar(flags, &o.IOTimeout, "io-timeout", replay.DefaultTimeout, "node: how long requests wait for an unreachable volume before they fail")
+	client.DurationVar(flags, &o.IOTimeout, "io-timeout", replay.DefaultTimeout, "node: how long requests wait for an unreachable claim before they fail")
 	cmd.AddCommand(csiHelperCommand(app), &cobra.Command{
 		Use: "check-disk DIR HOST_DIR", Short: "Check that a server's directory is on a disk of its own", Hidden: true, Args: cobra.ExactArgs(2),
 		RunE: func(_ *cobra.Command, args []string) error {

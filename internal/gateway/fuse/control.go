@@ -24,7 +24,7 @@ import (
 //	relay: pause             asks for what follows, which the server may also begin
 //	server: stop             no more notices come, but for calls
 //	relay: stopped           no more requests come
-//	server: parked, ticket   all answers were sent
+//	server: parked, ticket   all answers were sent; it may have a checkpoint, in case it is refused
 //
 // A mount that has the lease keeps it when its file system moves away. Then also:
 //
