@@ -183,6 +183,10 @@ func (n twoNodes) interruptedFormatLosesNoData(t *testing.T) {
 	if n.server.volumeSum(c.name+"@last") != before {
 		t.Error("no version has what was formatted over")
 	}
+
+	again := interrupted("again", 64<<10)
+	n.server.atoll("backup", again.name, "--name", "before-format-"+time.Now().UTC().Format(time.DateOnly))
+	must(t, put(again.use()+"/f", "formatted"))
 }
 
 // Only a medium's primary knows who uses it.

@@ -100,7 +100,7 @@ func (s *server) encryptionOf(name string) string {
 func TestMirrorEncryption(t *testing.T) {
 	t.Parallel()
 	east, west := newSite(t), newSite(t)
-	media := []string{"disk", "files", "db0"}
+	media := []string{"disk", "files", "db0", "shrunk"}
 	addKey := func(s *site) {
 		key := filepath.Join(s.dir, "cluster.key")
 		s.atoll("encryption", "keygen", key)
@@ -111,8 +111,12 @@ func TestMirrorEncryption(t *testing.T) {
 	east.create("disk", "32M")
 	east.atoll("fs", "create", "files")
 	state := east.change(siteState{disk: make([]byte, siteDiskBytes)}, "first", 0, 8<<20)
+	east.create("shrunk", "2G")
+	east.writeVolume("shrunk", 3<<29, []byte("leaves an empty node in the map"))
 	west.addRemote(east.server)
 	west.atoll(append([]string{"mirror", "create", "shop", "east", "--interval", "1h"}, media...)...)
+	west.atoll("mirror", "sync", "shop")
+	east.atoll("volume", "resize", "shrunk", "1M", "--shrink")
 	west.atoll("mirror", "sync", "shop")
 
 	addKey(east)
@@ -146,6 +150,8 @@ func TestMirrorEncryption(t *testing.T) {
 		t.Errorf("the transfer after a full one has %d bytes", list.Mirrors[0].ReceivedBytes)
 	}
 	east.atoll("mirror", "demote", "shop")
+	west.atoll("mirror", "sync", "shop")
+	west.refuses("must be its source", "mirror", "sync", "shop", "--full")
 	west.atoll("mirror", "promote", "shop")
 	west.holds(state, "")
 	west.atoll("check", "--read")

@@ -31,7 +31,7 @@ long+='|TestThreeControllers|TestLostShardsAreRebuilt|TestDemoAllFull|TestBroken
 long+='|TestGuestPowerCut|TestGuestDetectsLies|TestControllersComeAndGo|TestMountOutlivesPrimary'
 long+='|TestPeers|TestFieldExpiryAcrossReleases|TestKillDuringSwap|TestSwapBesideRelease|TestMirror'
 long+='|TestEncryptedDisksTellNothing|TestEncryptionLifeCycle|TestMirrorEncryption'
-long+='|TestDamageToEveryObject|TestRemoteDrill|TestCallsSurviveBeingCutShort|TestFileDiff|TestCSIOutages'
+long+='|TestDamageToEveryObject|TestRemoteDrill|TestCallsSurviveBeingCutShort|TestFileDiff|TestCSIOutages|TestPauseWithoutAnswer'
 
 # all runs every package. Flags are passed on.
 all() {

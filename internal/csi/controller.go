@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
@@ -78,7 +79,17 @@ func checkUse(kind string, p parameters, capabilities []*spec.VolumeCapability) 
 			return err
 		}
 	}
+	if kind == driver.KindFileSystem && slices.ContainsFunc(capabilities, exclusive) && !slices.ContainsFunc(capabilities, driver.MultiNode) {
+		return driver.Invalid("a shared file system cannot be kept to one node; use ReadWriteMany, or a class of volumes")
+	}
 	return p.check(kind)
+}
+
+// exclusive reports whether c is what Kubernetes sends for ReadWriteOncePod or ReadWriteOnce, which
+// it leaves to the driver to enforce.
+func exclusive(c *spec.VolumeCapability) bool {
+	mode := c.GetAccessMode().GetMode()
+	return mode == spec.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER || mode == spec.VolumeCapability_AccessMode_SINGLE_NODE_MULTI_WRITER
 }
 
 func (c *controller) ControllerModifyVolume(ctx context.Context, r *spec.ControllerModifyVolumeRequest) (*spec.ControllerModifyVolumeResponse, error) {

@@ -102,7 +102,8 @@ func TestParameters(t *testing.T) {
 	} {
 		refused(f.CreateVolume(f.ctx, r))(t, codes.InvalidArgument, text)
 	}
-	f.delete(id, clone)
+	sharedOnce.VolumeCapabilities = append(sharedOnce.VolumeCapabilities, sharedClaim("x", mib).VolumeCapabilities...)
+	f.delete(id, clone, f.create(sharedOnce))
 	f.checkEmpty()
 }
 

@@ -197,7 +197,10 @@ func (v *Set) isolateAny(ctx context.Context, o *Handle) (*Staging, error) {
 // resetTo makes the working state that of a version, or empty for 0.
 func (o *Handle) resetTo(ctx context.Context, number uint64) error {
 	if number == 0 {
-		return o.Volume.Zero(ctx, 0, o.Volume.Size(), true, false)
+		if err := o.Volume.Zero(ctx, 0, o.Volume.Size(), true, false); err != nil {
+			return err
+		}
+		return o.Volume.EncryptEmptied(ctx, o.Medium)
 	}
 	version, err := Resolve(o, medium.VersionSpec{Number: number})
 	if err != nil {

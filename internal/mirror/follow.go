@@ -30,6 +30,11 @@ func (g *Manager) SyncMirror(ctx context.Context, r *atollv1.SyncMirrorRequest) 
 	if err == nil {
 		err = g.sync(ctx, m, restart)
 	}
+	if err == nil && r.Full {
+		if m, err = g.find(ctx, m.Name, m.ID); err == nil && m.Full {
+			err = fmt.Errorf("mirror %q was not fetched in full; the other cluster must be its source: %w", m.Name, atoll.ErrConflict)
+		}
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -53,11 +53,13 @@ func (r *Runner) fill(ctx context.Context, store *Store, j *job, rec catalog.Med
 	if errors.Is(err, mediaset.ErrMoved) {
 		return fmt.Errorf("%v: %w", err, atoll.ErrBusy) // its primary makes the next attempt
 	}
-	if err != nil {
-		return err
+	if err == nil {
+		defer func() { _ = pages.Abort() }() // an incomplete medium has nothing to roll back
 	}
-	defer func() { _ = pages.Abort() }() // an incomplete medium has nothing to roll back
 	if now, err := r.liveMedium(ctx, j); err != nil || settings.Incomplete.Of(now) == "" {
+		return err // nil if an earlier attempt's commit has arrived meanwhile
+	}
+	if err != nil {
 		return err
 	}
 	if err := r.deleteVersions(ctx, rec); err != nil {

@@ -36,9 +36,6 @@ func CheckCapability(kind string, c *spec.VolumeCapability) error {
 		return Invalid("a file system cannot be used as a block device")
 	case kind == KindFileSystem && fsType != "" && fsType != SharedFS:
 		return Invalid("a shared file system cannot have the type %q; leave fsType empty, or use ReadWriteOnce", fsType)
-	case kind == KindFileSystem && (mode == spec.VolumeCapability_AccessMode_SINGLE_NODE_SINGLE_WRITER || mode == spec.VolumeCapability_AccessMode_SINGLE_NODE_MULTI_WRITER):
-		// Kubernetes sends these for ReadWriteOncePod and ReadWriteOnce, and leaves them to the driver.
-		return Invalid("a shared file system cannot be kept to one node; use ReadWriteMany, or a class of volumes")
 	case kind == KindFileSystem:
 		return nil
 	case MultiNode(c):

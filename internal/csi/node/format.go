@@ -79,19 +79,20 @@ func (s *Service) inspect(ctx context.Context, v *volume, described *atollv1.Vol
 	if err != nil {
 		return "", fmt.Errorf("check whether it is blank: %w", err)
 	}
-	if at >= 0 && unfinished {
-		return "", s.keepLeftovers(ctx, v)
-	} else if at >= 0 {
+	switch {
+	case at >= 0 && !unfinished:
 		return "", fmt.Errorf("it has data at byte %d but neither ext4 nor XFS, and is not formatted; use it as a block volume: %w", at, atoll.ErrUnsupported)
+	case at >= 0 && !v.Access.ReadOnly:
+		return "", s.keepLeftovers(ctx, v)
 	}
 	return "", nil
 }
 
 // keepLeftovers takes a version of what looks like an unfinished format. Nothing proves that all of
-// it is from mkfs.
+// it is from mkfs. One a day is kept, because kubelet retries a failing format for ever.
 func (s *Service) keepLeftovers(ctx context.Context, v *volume) error {
-	request := &atollv1.CreateVersionRequest{Media: []string{v.Name}, Name: "before-format-" + v.Attachment, Memo: "what an interrupted format had left"}
-	if _, err := driver.Call(ctx, s.o.Cluster.API.Versions.CreateVersion, request); err != nil {
+	request := &atollv1.CreateVersionRequest{Media: []string{v.Name}, Name: "before-format-" + time.Now().UTC().Format(time.DateOnly), Memo: "what an interrupted format had left"}
+	if _, err := driver.Call(ctx, s.o.Cluster.API.Versions.CreateVersion, request); err != nil && !errors.Is(err, atoll.ErrExist) {
 		return fmt.Errorf("keep what an interrupted format has left: %w", err)
 	}
 	s.o.Log.Warn("interrupted format is repeated", "volume", v.ID, "name", v.Name, "kept", request.Name)

@@ -71,6 +71,48 @@ func TestCrashDuringPauseLosesLock(t *testing.T) {
 	}
 }
 
+// deaf is the primary's end of a connection, on which it never hears that the mount is to pause.
+type deaf struct{ net.Conn }
+
+func (d deaf) Read(p []byte) (int, error) {
+	for {
+		n, err := d.Conn.Read(p)
+		if err != nil || !bytes.Contains(p[:n], []byte(`"kind":"`+kindPause+`"`)) {
+			return n, err
+		}
+	}
+}
+
+// A mount that is to pause while its primary hangs goes on with its journal.
+func TestPauseWithoutAnswer(t *testing.T) {
+	c := newCrashing(t, false)
+	c.pause()
+	over := c.relayOver(func(conn net.Conn) net.Conn { return deaf{conn} })
+	s := startScript(t, c.Dir())
+	s.says("exec 3>>log; flock 3; echo x >&3", "")
+	c.pause()
+	<-over
+	no(t, c.reconnect())
+	s.says("echo y >&3; cat log; flock -n log true; echo $?", "x y 1")
+}
+
+// relayOver resumes a paused mount over a faulty connection, and stops its checkpoints. The channel
+// is closed when the primary has lost that connection.
+func (c *crashing) relayOver(fault func(net.Conn) net.Conn) <-chan struct{} {
+	near, far := connPair(c.t)
+	f, over := c.p.f, make(chan struct{})
+	c.p.served.Go(func() {
+		defer close(over)
+		_ = Serve(context.Background(), f, fault(far), c.o) // the other end sees an error
+	})
+	mount, err := c.paused.Relay(near, c.o)
+	no(c.t, err)
+	c.Mount, c.paused = mount, nil
+	c.stopCheckpoints()
+	c.stopCheckpoints = func() {}
+	return over
+}
+
 // A mount that misses its ticket goes on with its journal, and undoes nothing that came after.
 func TestPauseBreaksOff(t *testing.T) {
 	for what, next := range map[string]func(p *primary){
@@ -88,21 +130,12 @@ func TestPauseBreaksOff(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			c := newCrashing(t, false)
 			c.pause()
-			near, far := connPair(t)
-			f, conn, over := c.p.f, breaking{far, kindParked, new(atomic.Bool)}, make(chan struct{})
-			c.p.served.Go(func() {
-				defer close(over)
-				_ = Serve(context.Background(), f, conn, c.o) // the other end sees an error
-			})
-			mount, err := c.paused.Relay(near, c.o)
-			no(t, err)
-			c.Mount, c.paused = mount, nil
-			c.stopCheckpoints()
-			c.stopCheckpoints = func() {}
+			hit := new(atomic.Bool)
+			over := c.relayOver(func(conn net.Conn) net.Conn { return breaking{conn, kindParked, hit} })
 			s := startScript(t, c.Dir())
 			s.says("echo mine >file; exec 3>>log; flock 3; echo x >&3; mkdir d", "")
 			c.pause()
-			if <-over; !conn.hit.Load() || !c.paused.Crashed() {
+			if <-over; !hit.Load() || !c.paused.Crashed() {
 				t.Fatal("the pause has not broken off")
 			}
 			next(c.p)

@@ -126,6 +126,9 @@ func (m *Mount) relay(conn net.Conn, t *ticket) {
 	}
 	m.relock = func() error { return r.send(controlMessage{Kind: kindRelock}.request()) }
 	m.giveUp = func() { _ = conn.Close() }
+	if !t.Lease {
+		m.breakOff = m.giveUp
+	}
 	m.dev.start(r.ask, farReaders)
 	m.startCheckpoints(r.checkpoint)
 	m.wg.Go(r.answer)

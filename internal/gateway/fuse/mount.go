@@ -96,6 +96,7 @@ type Mount struct {
 	pauseOnce sync.Once
 	resumable atomic.Bool // it is set up, and nothing has gone wrong
 	giveUp    func()      // ends the requests that run, or the connection to the server
+	breakOff  func()      // makes a pause a crash; nil with the lease, or if the primary is here
 
 	mu     sync.Mutex // held while the device is released
 	paused *Paused    // until Pause has returned it

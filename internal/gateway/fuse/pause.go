@@ -20,8 +20,12 @@ import (
 // For a mount without the lease, a pause that goes wrong is a crash. It keeps its journal until it has
 // the ticket, and then an empty one that begins at the ticket's checkpoint.
 
-// pauseWait is how long a pause may take.
-const pauseWait = 10 * time.Second
+const (
+	// pauseWait is how long a pause may take.
+	pauseWait = 10 * time.Second
+	// breakOffWait is how long falling back on the journal may take after that.
+	breakOffWait = 2 * time.Second
+)
 
 // ErrNotResumable says that a paused mount must be cut and made again.
 var ErrNotResumable = fmt.Errorf("the mount cannot be resumed: %w", atoll.ErrConflict)
@@ -93,12 +97,13 @@ func (m *Mount) Pause() (*Paused, error) {
 func (m *Mount) pause() {
 	m.pauseOnce.Do(func() {
 		close(m.pausing)
-		select {
-		case <-m.released:
+		if m.endsWithin(pauseWait) {
 			return
-		case <-m.lost:
-			return
-		case <-time.After(pauseWait):
+		}
+		if m.breakOff != nil {
+			if m.breakOff(); m.endsWithin(breakOffWait) {
+				return
+			}
 		}
 		m.resumable.Store(false)
 		m.log.Warn("mount not paused in time; its open files will return errors", "dur", pauseWait, "err", m.cut())
@@ -108,6 +113,17 @@ func (m *Mount) pause() {
 			m.giveUp()
 		}
 	})
+}
+
+// endsWithin reports whether the mount is released or lost before a time has passed.
+func (m *Mount) endsWithin(limit time.Duration) bool {
+	select {
+	case <-m.released:
+	case <-m.lost:
+	case <-time.After(limit):
+		return false
+	}
+	return true
 }
 
 func (m *Mount) takePaused() *Paused {

@@ -286,7 +286,7 @@ func (f *FS) enter() error {
 	f.users.Add(1)
 	err := error(atoll.ErrClosed)
 	if !f.closed.Load() {
-		err = f.vol.Serving(f.ctx)
+		err = f.awaitServing()
 	}
 	if err == nil {
 		err = f.index.confirm(nil)
@@ -333,6 +333,23 @@ func (f *FS) Err() error { return f.index.Err() }
 
 // Serves reports whether this server is the primary, with a lease that is not in doubt.
 func (f *FS) Serves() bool { return f.vol.Serves() }
+
+// awaitServing waits for a lease that is in doubt, as volume.Volume.Serving does.
+func (f *FS) awaitServing() error {
+	if !f.Serves() {
+		defer func() { f.unserved.Store(time.Now().UnixNano()) }()
+	}
+	return f.vol.Serving(f.ctx)
+}
+
+// sinceOutage returns how long ago Serves was last seen false.
+func (f *FS) sinceOutage(now time.Time) time.Duration {
+	if !f.Serves() {
+		f.unserved.Store(now.UnixNano())
+		return 0
+	}
+	return now.Sub(time.Unix(0, f.unserved.Load())).Abs()
+}
 
 // Ended reports whether this opening serves nothing any more: it is closed, has failed, or is fenced.
 func (f *FS) Ended() bool {

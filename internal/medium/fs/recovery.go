@@ -134,7 +134,9 @@ func (c *Client) disturbOthers(patient bool) error {
 func (c *Client) disturb(by *Client, patient bool) error {
 	s, shares := c.session, c.sharesJournal()
 	if patient && !(shares && c.Intact()) {
-		c.awaitRecovery()
+		if err := c.awaitRecovery(); err != nil {
+			return err
+		}
 	}
 	if !shares {
 		return c.revoke()
@@ -161,7 +163,10 @@ func (c *Client) awaitCrashed() error {
 		if o.session == nil || o.session.crashed.Load() == 0 || o.Intact() && !o.needsToken() {
 			continue
 		}
-		if o.awaitRecovery(); o.session.crashed.Load() != 0 {
+		if err := o.awaitRecovery(); err != nil {
+			return err
+		}
+		if o.session.crashed.Load() != 0 {
 			if err := o.revoke(); err != nil {
 				return err
 			}
@@ -170,21 +175,31 @@ func (c *Client) awaitCrashed() error {
 	return nil
 }
 
-// awaitRecovery returns when the session is not in its grace period.
-func (c *Client) awaitRecovery() {
+// awaitRecovery returns nil when the session is not in its grace period.
+func (c *Client) awaitRecovery() error {
 	for c.inGrace() {
+		if err := c.f.awaitServing(); err != nil {
+			return err
+		}
 		<-time.After(recoveryPoll)
 	}
+	return nil
 }
 
+// inGrace counts only the time in which the session's mount could have come back.
 func (c *Client) inGrace() bool {
 	s := c.session
 	crashed, grace := s.crashed.Load(), recoveryGrace
 	if s.replay.Load() != nil {
 		grace = replayGrace
 	}
-	return crashed != 0 && s.token.Load() != 0 && c.f.open.Err() == nil &&
-		time.Since(time.Unix(0, crashed)).Abs() <= grace && time.Since(time.Unix(0, s.lostAt.Load())).Abs() <= totalGrace
+	if crashed == 0 || s.token.Load() == 0 || c.f.open.Err() != nil {
+		return false
+	}
+	now := time.Now()
+	served := c.f.sinceOutage(now)
+	age := func(since int64) time.Duration { return min(now.Sub(time.Unix(0, since)).Abs(), served) }
+	return age(crashed) <= grace && age(s.lostAt.Load()) <= totalGrace
 }
 
 // repeating reports whether the client is replaying requests that had an answer.
@@ -202,7 +217,7 @@ func (c *Client) AwaitReplays() {
 		return
 	}
 	for _, o := range c.f.clients.all() {
-		for o.session != nil && !o.Intact() && !o.hasReplayed() && o.inGrace() {
+		for o.session != nil && !o.Intact() && !o.hasReplayed() && o.inGrace() && c.f.awaitServing() == nil {
 			c.session.crashed.Store(time.Now().UnixNano())
 			<-time.After(recoveryPoll)
 		}

@@ -149,6 +149,28 @@ func TestGracePeriodEnds(t *testing.T) {
 	}
 }
 
+// The grace period does not run while the primary cannot serve.
+func TestGracePeriodWaitsForCatalog(t *testing.T) {
+	r, o := newReopened(t), journalOptions()
+	c, other := r.Attach(o), r.Attach(ClientOptions{})
+	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
+	at := checkpoint(t, c)
+	c.Abandon()
+	c.session.crashed.Add(-int64(time.Hour))
+	c.session.lostAt.Add(-int64(time.Minute))
+	r.v.LeaseInDoubt.Store(true)
+	if err := other.Lock(t.Context(), Root, wholeFile, nil); !errors.Is(err, atoll.ErrUnavailable) {
+		t.Errorf("a lock during the outage: %v", err)
+	}
+	r.v.LeaseInDoubt.Store(false)
+	c, err := r.Recover(at, o)
+	no(t, err)
+	no(t, c.Recovered(t.Context(), nil, o, func() {}))
+	if len(c.Locked()) != 1 {
+		t.Error("the session has lost its lock")
+	}
+}
+
 // The kernel with the lease does not keep the locks of a lost mount for long.
 func TestAbandonedLocksAreFreed(t *testing.T) {
 	var heard []Lock

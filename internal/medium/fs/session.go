@@ -386,11 +386,11 @@ func (f *FS) evict(due func(*Client) bool) {
 // expireSessions ends parked and crashed sessions that are too old, in the way, or too far behind.
 // Those without the lease do not age while their mounts could not have come back.
 func (f *FS) expireSessions(now time.Time) {
-	if !f.Serves() {
-		f.unserved.Store(now.UnixNano())
+	served := f.sinceOutage(now)
+	if served == 0 {
 		return
 	}
-	served := min(now.Sub(f.opened), now.Sub(time.Unix(0, f.unserved.Load())).Abs())
+	served = min(served, now.Sub(f.opened))
 	f.evict(func(c *Client) bool {
 		s := c.session
 		age := now.Sub(s.parked).Abs()

@@ -24,8 +24,17 @@ func (v *Volume) Encrypt(ctx context.Context, m *medium.Medium, progress func(do
 	return v.encrypt(ctx, m, func() error { return v.encryptPresent(ctx, m, progress) })
 }
 
+// EncryptEmptied is for a volume that was zeroed after EncryptNewWrites. Zeroing leaves the map's
+// empty nodes in plaintext, and a clone tied to its parent.
+func (v *Volume) EncryptEmptied(ctx context.Context, m *medium.Medium) error {
+	if rec := m.Info(); !rec.Encrypted() || !rec.Plaintext {
+		return nil
+	}
+	return notEra(v.encryptPresent(ctx, m, nil))
+}
+
 // EncryptNewWrites is Encrypt without writing the present state again. Call it a second time when
-// all of that has been overwritten.
+// all of that has been replaced: see EncryptEmptied.
 func (v *Volume) EncryptNewWrites(ctx context.Context, m *medium.Medium) error {
 	return v.encrypt(ctx, m, func() error { return m.StartEncrypting(ctx) })
 }

@@ -52,6 +52,15 @@ var (
 func (s faultyStore) LiveBytes() int64 { return s.v.med.Stats().Live }
 
 // Submit implements volume.Store.
+func (s faultyStore) Serves() bool { return !s.v.LeaseInDoubt.Load() && s.Store.Serves() }
+
+func (s faultyStore) Serving(ctx context.Context) error {
+	if s.v.LeaseInDoubt.Load() {
+		return fmt.Errorf("injected: lease: %w", atoll.ErrUnavailable)
+	}
+	return s.Store.Serving(ctx)
+}
+
 func (s faultyStore) Submit(ctx context.Context, lane catalog.Lane, e volume.Entry) error {
 	if s.v.Writes.fails() {
 		return errFull

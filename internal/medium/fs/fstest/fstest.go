@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,6 +24,8 @@ type Volume struct {
 	*volume.Volume
 	// Writes to the medium can be made to fail with ErrNoSpace, and Reads with ErrNotExist.
 	Writes, Reads Fault
+	// LeaseInDoubt makes it seem that the catalog does not answer.
+	LeaseInDoubt atomic.Bool
 
 	cache int64 // bytes
 	t     testing.TB
