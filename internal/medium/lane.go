@@ -26,6 +26,8 @@ type lane struct {
 	rolled  atomic.Int64  // count of blocks when a segment was sealed; -1 when noted
 	noted   atomic.Uint64 // ordinal of the segment with the last note; 0 before the first
 	given   atoll.Ordinal // last segment registered; belongs to the writer
+	// unanswered is the error of a registration that may be in the head; nil once the next has begun.
+	unanswered atomic.Pointer[error]
 }
 
 func (l *lane) init(id catalog.Lane, epoch atoll.Epoch) {
@@ -250,13 +252,9 @@ func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.Co
 	var salt crypt.Salt
 	lane := &r.m.lanes[l]
 	err := r.m.own.change(ctx, func(h catalog.Head) (_ catalog.Head, err error) {
-		// A segment whose registration was written but never answered for.
-		for _, u := range h.Unsealed {
-			if u.Lane == l && u.Seg.Ordinal > lane.given {
-				if h, err = headAbandon(h, u.Seg); err != nil {
-					return h, err
-				}
-			}
+		lane.unanswered.Store(nil)
+		if h, err = lane.withoutUnanswered(h); err != nil {
+			return h, err
 		}
 		if h, seg, err = headRegister(h, l, copyset, size); err == nil {
 			salt = r.m.newSalt() // within the change, which StartEncrypting waits for
@@ -265,12 +263,45 @@ func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.Co
 		return h, err
 	})
 	if err != nil {
+		lane.unanswered.Store(&err)
+		r.m.kick(r.m.keeps)
 		return atoll.SegmentID{}, r.m.note(err)
 	}
 	lane.given = seg.Ordinal
 	r.m.opts.Nodes.Account(copyset, size.Bytes())
 	r.m.settle(seg, entry{State: stateOpen, Lane: l, Copyset: copyset, Size: size, Salt: salt})
 	return seg, nil
+}
+
+// withoutUnanswered abandons a segment whose registration was written but never answered.
+func (l *lane) withoutUnanswered(h catalog.Head) (_ catalog.Head, err error) {
+	for _, u := range h.Unsealed {
+		if u.Lane == l.id && u.Seg.Ordinal > l.given {
+			if h, err = headAbandon(h, u.Seg); err != nil {
+				break
+			}
+		}
+	}
+	return h, err
+}
+
+// abandonUnanswered does that for a lane that registers no further segment. Else the segment would
+// hold up the repair of its copyset.
+func (m *Medium) abandonUnanswered(ctx context.Context, l *lane) error {
+	failed := l.unanswered.Load()
+	if failed == nil {
+		return nil
+	}
+	err := m.own.write(ctx, true, func(h catalog.Head) (catalog.Head, error) {
+		if l.unanswered.Load() != failed { // the writer may be about to use what the head has now
+			return h, nil
+		}
+		return l.withoutUnanswered(h)
+	})
+	if err == nil {
+		l.unanswered.CompareAndSwap(failed, nil)
+	}
+	return err
 }
 
 // Seal records a segment's length.

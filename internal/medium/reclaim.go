@@ -65,6 +65,11 @@ func (m *Medium) keep(ctx context.Context) {
 }
 
 func (m *Medium) keepOnce(ctx context.Context) error {
+	for i := range m.lanes {
+		if err := m.abandonUnanswered(ctx, &m.lanes[i]); err != nil {
+			return err
+		}
+	}
 	if err := m.writeNote(ctx); err != nil {
 		return err
 	}

@@ -152,13 +152,13 @@ func (c *writerCore) registered(ev event) {
 		return
 	}
 	s.id, s.nodes, s.size = ev.id, ev.nodes, ev.size
+	s.state, s.since = segCreating, c.awake
 	for _, f := range c.failed {
 		if f.at > s.failures && slices.Contains(s.nodes, f.node) {
 			c.abandonNext() // chosen before the node failed
 			return
 		}
 	}
-	s.state, s.since = segCreating, c.awake
 	for i := range s.nodes {
 		c.emit(effect{kind: fxCreate, seg: s.no, id: s.id, copy: i})
 	}

@@ -228,6 +228,12 @@ func (o *loopOwner) step(ev event) {
 	for _, fx := range slices.Clone(o.core.step(ev)) {
 		o.do(fx)
 	}
+	if c := o.core; c.stopped == nil && ev.kind == evRegistered && ev.err == nil {
+		holds := func(s *coreSeg) bool { return s != nil && s.no == ev.seg }
+		if !holds(c.next) && !holds(c.cur) && !slices.ContainsFunc(c.sealing, holds) {
+			o.l.fail("the writer has forgotten segment %v, which stays unsealed", ev.id.Ordinal)
+		}
+	}
 	if at, ok := o.core.wake(); ok && (o.armed <= o.l.now || at < o.armed) {
 		o.armed = at
 		o.l.after(at-o.l.now, "tick", func() {
