@@ -38,6 +38,9 @@ func (n *Nodes) pick(ctx context.Context, p catalog.Policy, avoid []atoll.NodeID
 		return set, nil
 	}
 	nodes := h.good
+	if len(nodes) == 1 && want > 1 && least == 1 { // one failure would lose the segment
+		nodes = append(nodes, n.brieflySuspected(h.suspect)...)
+	}
 	if len(nodes) < least {
 		if len(nodes)+h.full >= least && len(nodes)+len(h.suspect) < least {
 			return catalog.Copyset{}, fmt.Errorf("place %d replicas: %d nodes are full, %d have free space: %w", want, h.full, len(nodes), atoll.ErrNoSpace)
@@ -49,6 +52,16 @@ func (n *Nodes) pick(ctx context.Context, p catalog.Policy, avoid []atoll.NodeID
 			want, len(h.good), least, h.down, atoll.ErrUnavailable)
 	}
 	return n.catalog.EnsureCopyset(ctx, n.spread(nodes, want))
+}
+
+// brieflySuspected returns those of the nodes that have not kept failing.
+func (n *Nodes) brieflySuspected(nodes []catalog.Node) []catalog.Node {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return slices.DeleteFunc(slices.Clone(nodes), func(c catalog.Node) bool {
+		s := n.mu.suspects[c.ID]
+		return s != nil && s.pause > 2*firstSuspicion
+	})
 }
 
 // Whole reports whether Pick would find as many healthy nodes as the policy asks
