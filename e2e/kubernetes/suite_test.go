@@ -396,7 +396,8 @@ func (s *suite) failures(c cluster) {
 	})
 	step("all servers at new addresses", func(c cluster) {
 		before := c.components(allPods)
-		c.remove("-n", namespace, "pods", "-l", "app.kubernetes.io/component=server", "--grace-period", "1")
+		// kubectl can miss the end of a pod whose successor has the same name, and wait for that one's.
+		c.remove("-n", namespace, "pods", "-l", "app.kubernetes.io/component=server", "--grace-period", "1", "--wait=false")
 		c.expectNewAddresses(before)
 	})
 	step("first server loses its disks", loseFirstServer)
@@ -426,11 +427,14 @@ func changePassword(c cluster) {
 
 func (c cluster) expectNewAddresses(before []pod) {
 	c.Helper()
-	for i, p := range c.components(allPods) {
-		if strings.HasPrefix(p.Metadata.Name, "atoll-server") && p.Status.PodIP == before[i].Status.PodIP {
-			c.Errorf("%s still has the address %s", p.Metadata.Name, p.Status.PodIP)
+	c.eventually(func() error {
+		for i, p := range c.components(allPods) {
+			if strings.HasPrefix(p.Metadata.Name, "atoll-server") && p.Status.PodIP == before[i].Status.PodIP {
+				return fmt.Errorf("%s still has the address %s", p.Metadata.Name, p.Status.PodIP)
+			}
 		}
-	}
+		return nil
+	})
 }
 
 // loseFirstServer empties its directories while all servers are down, and starts them together.

@@ -2,11 +2,13 @@ package medium_test
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
+	"github.com/atollstore/atoll/internal/stream"
 )
 
 // A segment that is registered without an answer leaves the head, also if no other follows.
@@ -41,5 +43,37 @@ func TestUnansweredRegistration(t *testing.T) {
 			t.Error("the head of an idle medium is written again and again")
 		}
 		k.check(t, map[uint64]uint64{1: 7})
+	})
+}
+
+// When two replicas fail at once, the writer notices only the first. The other is sealed later too,
+// for repair copies nothing else.
+func TestReplicaThatMissedItsSeal(t *testing.T) {
+	inBubble(t, 6, func(t *testing.T, c *mediumtest.Cluster) {
+		o := c.Owner("a")
+		k := openToy(t, o, o.Create("toy", 64).ID)
+		if err := k.put(1, 7); err != nil {
+			t.Fatal(err)
+		}
+		copies := func() []stream.Copy {
+			list, _ := o.Nodes.List(t.Context(), k.m.Info().ID) // an error says that a node is down
+			return list
+		}
+		written := slices.DeleteFunc(copies(), func(c stream.Copy) bool { return c.Length == 0 })
+		c.Kill(written[0].Node)
+		c.Kill(written[1].Node)
+		if err := k.put(2, 8); err != nil {
+			t.Fatal(err)
+		}
+		c.Restart(written[0].Node)
+		c.Restart(written[1].Node)
+		c.Kill(written[2].Node)
+		time.Sleep(time.Minute)
+		sealed := slices.DeleteFunc(copies(), func(c stream.Copy) bool { return c.Seg != written[0].Seg || !c.Sealed })
+		if len(sealed) != 2 {
+			t.Errorf("sealed replicas: %+v", sealed)
+		}
+		c.Restart(written[2].Node)
+		k.check(t, map[uint64]uint64{1: 7, 2: 8})
 	})
 }

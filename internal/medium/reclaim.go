@@ -317,9 +317,11 @@ func (m *Medium) setUnverified(o atoll.Ordinal, still []atoll.NodeID) {
 
 // removeLeftovers compares what nodes hold with the table and deletes what a
 // durable manifest says was dropped. An error while listing ends it, and what
-// is not known is kept (M6).
+// is not known is kept (M6). It also seals the copies that missed their seal.
 func (m *Medium) removeLeftovers(ctx context.Context) {
+	before := m.own.head()
 	copies, err := m.opts.Nodes.List(ctx, m.id)
+	m.sealMissed(ctx, before, copies)
 	if err != nil {
 		if ctx.Err() == nil {
 			m.log.Debug("leftovers not looked for", "medium", m.id, "err", err)
