@@ -146,7 +146,13 @@ func (m *Medium) mendable() (list []catalog.Sealed) {
 // before the copies were listed.
 func (m *Medium) checkCopies(known []catalog.Sealed, copies []stream.Copy) (bad []error) {
 	before := map[atoll.Ordinal]catalog.Sealed{}
+	cluster := m.opts.Nodes.State()
 	for _, s := range known {
+		for _, id := range cluster.Copysets[s.Seg.Copyset].Nodes {
+			if cluster.Nodes[id].State == catalog.NodeRemoved { // it was not asked, and repair replaces it
+				s.Unverified = append(s.Unverified, id)
+			}
+		}
 		if s.Length > 0 {
 			before[s.Seg.Ordinal] = s
 		}

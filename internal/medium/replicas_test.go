@@ -2,6 +2,7 @@ package medium_test
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -75,5 +76,21 @@ func TestReplicaThatMissedItsSeal(t *testing.T) {
 		}
 		c.Restart(written[2].Node)
 		k.check(t, map[uint64]uint64{1: 7, 2: 8})
+	})
+}
+
+// What a removed node held is for repair to replace, and no damage of the medium.
+func TestCheckIgnoresRemovedNode(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		o := c.Owner("a")
+		k := openToy(t, o, o.Create("toy", 64).ID)
+		err := errors.Join(k.put(1, 7), k.m.Roll(t.Context(), catalog.Hot))
+		c.Kill(1)
+		time.Sleep(time.Minute)
+		if err := errors.Join(err, o.Catalog.SetNodeState(t.Context(), 1, catalog.NodeRemoved)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		k.check(t, map[uint64]uint64{1: 7})
 	})
 }
