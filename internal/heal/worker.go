@@ -34,6 +34,7 @@ type worker struct {
 
 	// Of its goroutine.
 	seen     map[atoll.CopysetID]time.Time // since when a move is known here
+	stalled  map[atoll.CopysetID]time.Time // when a pass last got nowhere with it
 	verified map[atoll.SegmentID]atoll.BlockNo
 	places   map[atoll.CopysetID]atoll.NodeID // the old members whose places verified is about
 	tried    map[atoll.MediumID]time.Time
@@ -48,7 +49,7 @@ type worker struct {
 }
 
 func newWorker(h *Healer, id atoll.NodeID, node Node) *worker {
-	w := &worker{h: h, id: id, node: node, seen: map[atoll.CopysetID]time.Time{},
+	w := &worker{h: h, id: id, node: node, seen: map[atoll.CopysetID]time.Time{}, stalled: map[atoll.CopysetID]time.Time{},
 		verified: map[atoll.SegmentID]atoll.BlockNo{}, places: map[atoll.CopysetID]atoll.NodeID{}, tried: map[atoll.MediumID]time.Time{}}
 	w.told = time.Now()
 	w.pacer = &limiter{rate: h.opts.Rate, users: h.opts.Users}
@@ -80,8 +81,10 @@ func (w *worker) run(ctx context.Context) {
 	}
 }
 
-// ripe returns the first sets whose moves have been known for long enough (H6).
+// ripe returns the first sets whose moves have been known for long enough (H6). Those that
+// wait for something take turns behind the others.
 func (w *worker) ripe(sets []catalog.Copyset) []catalog.Copyset {
+	slices.SortStableFunc(sets, func(a, b catalog.Copyset) int { return w.stalled[a.ID].Compare(w.stalled[b.ID]) })
 	var out []catalog.Copyset
 	for _, set := range sets {
 		if w.seen[set.ID].IsZero() {
@@ -94,6 +97,7 @@ func (w *worker) ripe(sets []catalog.Copyset) []catalog.Copyset {
 	for id := range w.seen {
 		if !slices.ContainsFunc(sets, func(s catalog.Copyset) bool { return s.ID == id }) {
 			delete(w.seen, id)
+			delete(w.stalled, id)
 		}
 	}
 	return out
@@ -131,7 +135,12 @@ func (w *worker) pass(ctx context.Context, st *catalog.State, sets []catalog.Cop
 	failed := w.copyAll(ctx, jobs)
 	for i, set := range sets {
 		v := &verdicts[i]
-		v.jobs = slices.DeleteFunc(v.jobs, func(j job) bool { return !failed[j.seg] })
+		if slices.ContainsFunc(v.jobs, func(j job) bool { return !failed[j.seg] }) {
+			delete(w.stalled, set.ID)
+		} else {
+			w.stalled[set.ID] = time.Now()
+		}
+		v.jobs = slices.DeleteFunc(v.jobs, func(j job) bool { return !failed[j.seg] || w.ignore(ctx, known, j.seg) })
 		progress = w.finish(ctx, set, v) || progress
 	}
 	if len(jobs) > len(failed) {

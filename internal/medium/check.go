@@ -148,10 +148,10 @@ func (m *Medium) checkCopies(known []catalog.Sealed, copies []stream.Copy) (bad 
 	before := map[atoll.Ordinal]catalog.Sealed{}
 	cluster := m.opts.Nodes.State()
 	for _, s := range known {
-		for _, id := range cluster.Copysets[s.Seg.Copyset].Nodes {
-			if cluster.Nodes[id].State == catalog.NodeRemoved { // it was not asked, and repair replaces it
-				s.Unverified = append(s.Unverified, id)
-			}
+		members := cluster.Copysets[s.Seg.Copyset].Nodes
+		removed := slices.DeleteFunc(slices.Clone(members), func(id atoll.NodeID) bool { return cluster.Nodes[id].State != catalog.NodeRemoved })
+		if len(removed) > 0 && len(members)-len(removed) >= max(1, m.table.at(s.Seg.Ordinal).code().Data) { // repair replaces them
+			s.Unverified = append(s.Unverified, removed...)
 		}
 		if s.Length > 0 {
 			before[s.Seg.Ordinal] = s

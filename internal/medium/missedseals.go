@@ -2,6 +2,7 @@ package medium
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -21,14 +22,25 @@ func (m *Medium) sealMissed(ctx context.Context, before catalog.Head, copies []s
 		if length == 0 || ctx.Err() != nil || !m.Serves() {
 			continue
 		}
-		node, err := m.opts.Nodes.Node(c.Node)
-		if err == nil {
-			sealing, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
-			err = node.Seal(sealing, c.Seg, m.epoch, length)
-			cancel()
+		err := m.sealReplica(ctx, c, length)
+		if errors.Is(err, atoll.ErrGap) || errors.Is(err, atoll.ErrCorrupt) {
+			m.doubt(catalog.Sealed{Seg: c.Seg, Length: length}, c.Node)
 		}
-		m.log.Info("replica sealed late", "medium", m.id, "seg", c.Seg, "node", c.Node, "err", err)
+		m.log.Info("replica had missed its seal", "medium", m.id, "seg", c.Seg, "node", c.Node, "err", err)
 	}
+}
+
+func (m *Medium) sealReplica(ctx context.Context, c stream.Copy, length atoll.BlockNo) error {
+	if c.Damaged { // a seal would clear that flag
+		return atoll.ErrCorrupt
+	}
+	node, err := m.opts.Nodes.Node(c.Node)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
+	defer cancel()
+	return node.Seal(ctx, c.Seg, m.epoch, length)
 }
 
 // verifiedLength returns the sealed length of a replica that has acknowledged all of it, else 0.

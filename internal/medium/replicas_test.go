@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -92,5 +93,16 @@ func TestCheckIgnoresRemovedNode(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		k.check(t, map[uint64]uint64{1: 7})
+
+		c.Kill(2)
+		c.Kill(3)
+		time.Sleep(time.Minute)
+		if err := errors.Join(o.Catalog.SetNodeState(t.Context(), 2, catalog.NodeRemoved), o.Catalog.SetNodeState(t.Context(), 3, catalog.NodeRemoved)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		if err := k.m.Check(t.Context()); err == nil || !strings.Contains(err.Error(), "has no copy") {
+			t.Errorf("without any replica: %v", err)
+		}
 	})
 }

@@ -30,7 +30,10 @@ func Settle(ctx context.Context, opts Options, id atoll.MediumID) (left int, err
 				m.removeDoomed(ctx)
 			}
 		}
-		m.removeLeftovers(ctx)
+		left = len(m.unverified())
+		if m.removeLeftovers(ctx); len(m.unverified()) > left { // replicas that could not be sealed
+			m.completeCopies(ctx)
+		}
 		left = len(m.unverified())
 	}
 	away, cancel := context.WithTimeout(context.WithoutCancel(ctx), atoll.RequestTimeout)

@@ -144,6 +144,7 @@ const (
 	evRoll                  // seal what is open
 	evClose                 // the same, and take no more
 	evLost                  // the lease has ended for good
+	evDropNext              // give up the next segment
 )
 
 type event struct {
@@ -250,6 +251,8 @@ func (c *writerCore) apply(ev event) {
 		c.recorded(ev)
 	case evRoll:
 		c.rolled, c.rolling = true, c.cur
+	case evDropNext:
+		c.abandonNext()
 	case evClose:
 		c.closing = true
 	case evLost:

@@ -122,22 +122,6 @@ func testPick(t *testing.T) {
 	}
 }
 
-// Nodes that were late once or twice are no reason to keep data in a single place.
-func TestPickAvoidsSingleReplica(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newFakeCluster(t, 3)
-		for i, want := range []int{2, 2, 1} {
-			c.view.Suspect(1, atoll.ErrTimeout)
-			c.view.Suspect(2, atoll.ErrTimeout)
-			set, err := c.view.Pick(t.Context(), catalog.Policy{Replicas: 2}, nil)
-			if err != nil || len(set.Nodes) != want {
-				t.Errorf("suspicion %d: nodes %v, %v; want %d", i+1, set.Nodes, err, want)
-			}
-			time.Sleep(firstSuspicion << i)
-		}
-	})
-}
-
 func TestPickFull(t *testing.T) { synctest.Test(t, testPickFull) }
 
 func testPickFull(t *testing.T) {

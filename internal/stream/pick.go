@@ -38,9 +38,6 @@ func (n *Nodes) pick(ctx context.Context, p catalog.Policy, avoid []atoll.NodeID
 		return set, nil
 	}
 	nodes := h.good
-	if len(nodes) == 1 && want > 1 && least == 1 { // one failure would lose the segment
-		nodes = append(nodes, n.brieflySuspected(h.suspect)...)
-	}
 	if len(nodes) < least {
 		if len(nodes)+h.full >= least && len(nodes)+len(h.suspect) < least {
 			return catalog.Copyset{}, fmt.Errorf("place %d replicas: %d nodes are full, %d have free space: %w", want, h.full, len(nodes), atoll.ErrNoSpace)
@@ -54,13 +51,18 @@ func (n *Nodes) pick(ctx context.Context, p catalog.Policy, avoid []atoll.NodeID
 	return n.catalog.EnsureCopyset(ctx, n.spread(nodes, want))
 }
 
-// brieflySuspected returns those of the nodes that have not kept failing.
-func (n *Nodes) brieflySuspected(nodes []catalog.Node) []catalog.Node {
+// needlesslySingle reports whether pick would choose a single node, although another has only been
+// late once or twice.
+func (n *Nodes) needlesslySingle(p catalog.Policy, class Class) bool {
+	if p.Replicas < 2 || DefaultMin(p) > 1 {
+		return false
+	}
+	h := n.health(n.catalog.State(), nil, class)
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	return slices.DeleteFunc(slices.Clone(nodes), func(c catalog.Node) bool {
+	return len(h.good) == 1 && slices.ContainsFunc(h.suspect, func(c catalog.Node) bool {
 		s := n.mu.suspects[c.ID]
-		return s != nil && s.pause > 2*firstSuspicion
+		return !c.Report.Silent && (s == nil || s.pause <= 2*firstSuspicion)
 	})
 }
 

@@ -74,6 +74,8 @@ const (
 	reserveShare = 32
 	// tightIdle is how long an unused segment stays open while space is short.
 	tightIdle = time.Second
+	// singleWait is how long an entry waits for a second replica before one will do.
+	singleWait = 1500 * time.Millisecond
 )
 
 // demand is what the core knows of the size that its next segment needs, in blocks.
@@ -81,6 +83,7 @@ type demand struct {
 	entry   int           // payload of the entry that has to fit
 	wanted  atoll.BlockNo // by what was written lately and what waits
 	freeing bool          // the entry waits, and is Freeing
+	urgent  bool          // it has waited for singleWait
 }
 
 // demand returns what the next segment is needed for.
@@ -91,6 +94,7 @@ func (c *writerCore) demand() demand {
 	}
 	if c.sent < c.tail {
 		d.entry, d.freeing = c.entry(c.sent).blocks, c.entry(c.sent).freeing
+		d.urgent = c.now-(c.entry(c.sent).deadline-c.cfg.timeout) >= singleWait
 	} else if c.tail > 0 {
 		d.entry = c.entry(c.tail - 1).blocks
 	}
@@ -142,6 +146,9 @@ func (w *Writer) place(ctx context.Context, d demand) (set catalog.Copyset, size
 	}
 	for class < last && o.Nodes.lacksSpace(p, class) {
 		class++
+	}
+	if !d.urgent && o.Nodes.needlesslySingle(p, class) {
+		p.MinReplicas = 2
 	}
 	if set, err = o.Nodes.pick(ctx, p, nil, class); err != nil {
 		return set, 0, class, err

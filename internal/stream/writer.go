@@ -521,7 +521,7 @@ func (w *Writer) apply(ev event, e *Entry, more <-chan *Entry) {
 // lookEvery is how often a writer with an open segment looks whether to move on.
 const lookEvery = 2 * time.Second
 
-// moveOn rolls when a member of the open segment's copyset is being replaced,
+// moveOn rolls, or gives up the next segment, when a member of its copyset is being replaced,
 // which waits until no segment of it is unsealed.
 func (w *Writer) moveOn(ev event) {
 	if ev.now-w.asked < lookEvery/2 || w.core.cur == nil || w.core.rolling == w.core.cur {
@@ -529,8 +529,11 @@ func (w *Writer) moveOn(ev event) {
 	}
 	w.asked = ev.now
 	w.adjustIdle()
-	set := w.opts.Nodes.State().Copysets[w.core.cur.id.Copyset]
-	if len(set.Moves) > 0 {
+	sets := w.opts.Nodes.State().Copysets
+	if next := w.core.next; next != nil && next.state != segRegistering && len(sets[next.id.Copyset].Moves) > 0 {
+		w.core.apply(event{kind: evDropNext, now: ev.now, valid: ev.valid})
+	}
+	if len(sets[w.core.cur.id.Copyset].Moves) > 0 {
 		w.core.apply(event{kind: evRoll, now: ev.now, valid: ev.valid})
 	}
 }

@@ -51,9 +51,10 @@ var (
 // LiveBytes is what Volume.Check asks a real medium for.
 func (s faultyStore) LiveBytes() int64 { return s.v.med.Stats().Live }
 
-// Submit implements volume.Store.
+// Serves implements volume.Store.
 func (s faultyStore) Serves() bool { return !s.v.LeaseInDoubt.Load() && s.Store.Serves() }
 
+// Serving implements volume.Store.
 func (s faultyStore) Serving(ctx context.Context) error {
 	if s.v.LeaseInDoubt.Load() {
 		return fmt.Errorf("injected: lease: %w", atoll.ErrUnavailable)
@@ -61,6 +62,7 @@ func (s faultyStore) Serving(ctx context.Context) error {
 	return s.Store.Serving(ctx)
 }
 
+// Submit implements volume.Store.
 func (s faultyStore) Submit(ctx context.Context, lane catalog.Lane, e volume.Entry) error {
 	if s.v.Writes.fails() {
 		return errFull
