@@ -8,7 +8,7 @@ LDFLAGS := -s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)
 PREFIX  ?= /usr/local
 export CGO_ENABLED ?= 0
 
-.PHONY: build clients demo test test-short test-long compile compile-race race fuzz docs chaos chaos-devices suites suites-redis suites-k8s lint bench bench-files generate packages man clean
+.PHONY: build clients demo test test-short test-long compile compile-race race fuzz docs chaos chaos-devices chaos-mirror suites suites-redis suites-k8s lint bench bench-files generate packages man clean
 
 build:            ## the static binary, bin/atoll
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/atoll ./cmd/atoll
@@ -84,6 +84,9 @@ chaos: packages   ## break a cluster in network namespaces for CHAOS_TIME (needs
 chaos-devices: packages ## the same for ext4 and XFS on attached volumes and PostgreSQL on a mount, with restarts, kills and moves
 	CHAOS_DEVICES=$(CHAOS_TIME) $(GO) test -count=1 -timeout 0 -v -run TestDevices ./e2e/chaos
 	CHAOS_DEVICES=$(CHAOS_TIME) $(GO) test -count=1 -timeout 0 -v -run TestMountedPostgres ./e2e/chaos
+
+chaos-mirror: packages ## a mirror between two clusters of three hosts, through cuts, kills and full disks (needs root)
+	CHAOS_MIRROR=1 $(GO) test -count=1 -timeout 1h -v -run TestMirrorAcrossHosts ./e2e/chaos
 
 suites: build     ## pjdfstest, xfstests, LTP, PostgreSQL and a build by Go on a mount, from the folder ATOLL_SUITES (needs root)
 	@bash scripts/suites.sh

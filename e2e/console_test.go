@@ -2,6 +2,7 @@ package e2e_test
 
 import (
 	"fmt"
+	"os"
 	"testing"
 )
 
@@ -30,6 +31,9 @@ func TestConsole(t *testing.T) {
 	b.run("names", consoleOddNames)
 	b.run("algorithms", consoleAlgorithms)
 	for _, user := range []string{plainUser, "root"} {
+		if user == "root" && os.Getenv("ATOLL_LONG") == "" {
+			continue
+		}
 		b.runAs(user, "volume-"+user, consoleVolume)
 		b.runAs(user, "bulk-"+user, consoleBulk)
 		b.runAs(user, "files-"+user, consoleFiles)

@@ -32,6 +32,7 @@ long+='|TestGuestPowerCut|TestGuestDetectsLies|TestControllersComeAndGo|TestMoun
 long+='|TestPeers|TestFieldExpiryAcrossReleases|TestKillDuringSwap|TestSwapBesideRelease|TestMirror'
 long+='|TestEncryptedDisksTellNothing|TestEncryptionLifeCycle|TestMirrorEncryption'
 long+='|TestDamageToEveryObject|TestRemoteDrill|TestCallsSurviveBeingCutShort|TestFileDiff|TestCSIOutages|TestPauseWithoutAnswer'
+long+='|TestBalance|TestDeletedParentKeepsWhatClonesNeed'
 
 # all runs every package. Flags are passed on.
 all() {

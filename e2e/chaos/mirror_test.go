@@ -210,8 +210,8 @@ func reaches(t *testing.T, c *Cluster, round uint64) (got uint64) {
 // A mirror between two clusters of three hosts stays whole and catches up through cuts, kills and
 // full disks, and changes sides.
 func TestMirrorAcrossHosts(t *testing.T) {
-	if os.Getenv("ATOLL_LONG") == "" {
-		t.Skip("takes minutes; set ATOLL_LONG=1")
+	if os.Getenv("CHAOS_MIRROR") == "" {
+		t.Skip("needs a world, and so a process, of its own; run make chaos-mirror")
 	}
 	w := newWorld(t)
 	east, west := newSite(t, w, "east"), newSite(t, w, "west")

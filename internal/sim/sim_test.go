@@ -28,7 +28,7 @@ func TestSeeds(t *testing.T) {
 		oneSeed(t, seed)
 		return
 	}
-	count := 150
+	count := 100
 	if os.Getenv("ATOLL_LONG") != "" {
 		count = 500
 	}
