@@ -306,17 +306,15 @@ func (e *encoder) read(ctx context.Context, b atoll.BlockNo, dst []byte) error {
 // registered without hearing of it is given up: there is one at a time.
 func (m *Medium) registerShards(ctx context.Context, copyset atoll.CopysetID, size atoll.BlockNo) (seg atoll.SegmentID, err error) {
 	err = m.own.change(ctx, func(h catalog.Head) (_ catalog.Head, err error) {
-		for _, u := range h.Unsealed {
-			if u.Lane == catalog.Shards {
-				if h, err = headAbandon(h, u.Seg); err != nil {
-					return h, err
-				}
-			}
+		if h, err = withoutShards(h); err != nil {
+			return h, err
 		}
 		h, seg, err = headRegister(h, catalog.Shards, copyset, size)
 		return h, err
 	})
 	if err != nil {
+		m.shardsLeft.Store(true)
+		m.kick(m.keeps)
 		return atoll.SegmentID{}, err
 	}
 	m.opts.Nodes.Account(copyset, size.Bytes()/int64(max(m.Info().Policy.Data, 1)))
@@ -336,7 +334,9 @@ func (m *Medium) abandonShards(ctx context.Context, seg atoll.SegmentID, code ca
 	})
 	if err != nil {
 		m.log.Warn("coded segment not released yet", "medium", m.id, "seg", seg, "err", err)
-		return // whoever registers the next one does it, or the next owner
+		m.shardsLeft.Store(true)
+		m.kick(m.keeps)
+		return
 	}
 	if slices.Contains(m.own.head().Dropped, seg) {
 		m.settle(seg, entry{State: stateDropped, Lane: catalog.Shards, Copyset: seg.Copyset})

@@ -1,6 +1,25 @@
 package medium
 
-import "github.com/atollstore/atoll/internal/stream"
+import (
+	"context"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/stream"
+)
 
 // Registry returns what the lanes' writers use.
 func (m *Medium) Registry() stream.Registry { return registry{m} }
+
+// RegisterShards is the first step of encoding.
+func (m *Medium) RegisterShards(ctx context.Context, set atoll.CopysetID, size atoll.BlockNo) (atoll.SegmentID, error) {
+	return m.registerShards(ctx, set, size)
+}
+
+// ForgetDropped empties the head's list as a manifest does whose answer is lost.
+func (m *Medium) ForgetDropped(ctx context.Context) error {
+	return m.own.change(ctx, func(h catalog.Head) (catalog.Head, error) {
+		h.Dropped = nil
+		return h, nil
+	})
+}

@@ -273,37 +273,6 @@ func (r registry) Register(ctx context.Context, l catalog.Lane, copyset atoll.Co
 	return seg, nil
 }
 
-// withoutUnanswered abandons a segment whose registration was written but never answered.
-func (l *lane) withoutUnanswered(h catalog.Head) (_ catalog.Head, err error) {
-	for _, u := range h.Unsealed {
-		if u.Lane == l.id && u.Seg.Ordinal > l.given {
-			if h, err = headAbandon(h, u.Seg); err != nil {
-				break
-			}
-		}
-	}
-	return h, err
-}
-
-// abandonUnanswered does that for a lane that registers no further segment. Else the segment would
-// hold up the repair of its copyset.
-func (m *Medium) abandonUnanswered(ctx context.Context, l *lane) error {
-	failed := l.unanswered.Load()
-	if failed == nil {
-		return nil
-	}
-	err := m.own.write(ctx, true, func(h catalog.Head) (catalog.Head, error) {
-		if l.unanswered.Load() != failed { // the writer may be about to use what the head has now
-			return h, nil
-		}
-		return l.withoutUnanswered(h)
-	})
-	if err == nil {
-		l.unanswered.CompareAndSwap(failed, nil)
-	}
-	return err
-}
-
 // Seal records a segment's length.
 func (r registry) Seal(ctx context.Context, s catalog.Sealed) error {
 	err := r.m.own.change(ctx, func(h catalog.Head) (catalog.Head, error) { return headSeal(h, s) })

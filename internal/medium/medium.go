@@ -101,6 +101,8 @@ type Medium struct {
 	manifests chan struct{} // room for one: whoever writes a manifest
 	updates   chan struct{} // room for one: whoever changes the record
 
+	shardsLeft atomic.Bool // the head may list a coded segment that nobody writes
+
 	tenure atomic.Pointer[tenure]
 	dead   atomic.Bool // the epoch or lease is lost, or the medium is closed
 	lost   chan struct{}

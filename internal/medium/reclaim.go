@@ -56,7 +56,7 @@ func (m *Medium) keep(ctx context.Context) {
 			m.log.Warn("manifest not written; retrying", "medium", m.id, "err", err)
 			again.Reset(pause)
 			pause = min(2*pause, 30*time.Second)
-		case m.lanes[catalog.Hot].rolled.Load() >= 0:
+		case m.lanes[catalog.Hot].rolled.Load() >= 0, m.shardsLeft.Load():
 			again.Reset(time.Second)
 		default:
 			pause = time.Second
@@ -69,6 +69,9 @@ func (m *Medium) keepOnce(ctx context.Context) error {
 		if err := m.abandonUnanswered(ctx, &m.lanes[i]); err != nil {
 			return err
 		}
+	}
+	if err := m.abandonUnansweredShards(ctx); err != nil {
+		return err
 	}
 	if err := m.writeNote(ctx); err != nil {
 		return err
@@ -316,25 +319,22 @@ func (m *Medium) setUnverified(o atoll.Ordinal, still []atoll.NodeID) {
 }
 
 // removeLeftovers compares what nodes hold with the table and deletes what a
-// durable manifest says was dropped. An error while listing ends it, and what
+// durable manifest says was dropped. Nothing follows from what a listing lacks, and what
 // is not known is kept (M6). It also seals the copies that missed their seal.
 func (m *Medium) removeLeftovers(ctx context.Context) {
 	before := m.own.head()
 	copies, err := m.opts.Nodes.List(ctx, m.id)
 	m.sealMissed(ctx, before, copies)
-	if err != nil {
-		if ctx.Err() == nil {
-			m.log.Debug("leftovers not looked for", "medium", m.id, "err", err)
-		}
-		return
+	if err != nil && ctx.Err() == nil {
+		m.log.Debug("not all nodes searched for leftovers", "medium", m.id, "err", err)
 	}
-	next := m.own.head().Next
+	head := m.own.head()
 	unknown := 0
 	for _, c := range copies {
 		if ctx.Err() != nil || !m.Serves() {
 			return
 		}
-		switch m.fate(c.Seg, next) {
+		switch m.fate(c.Seg, head) {
 		case fateDropped:
 			node, err := m.opts.Nodes.Node(c.Node)
 			if err == nil {
@@ -359,10 +359,10 @@ const (
 )
 
 // fate tells what the durable records say of a segment found on a node.
-func (m *Medium) fate(seg atoll.SegmentID, next atoll.Ordinal) fate {
+func (m *Medium) fate(seg atoll.SegmentID, head catalog.Head) fate {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if seg.Ordinal >= next {
+	if seg.Ordinal >= head.Next {
 		// Registered after the head was read, or of a later life.
 		return fateUnknown
 	}
@@ -380,6 +380,8 @@ func (m *Medium) fate(seg atoll.SegmentID, next atoll.Ordinal) fate {
 		return fateUnknown
 	case st == stateGone, st == stateVirtual && r != nil && r.removed:
 		return fateDropped
+	case st == stateDropped && s.length == 0 && unsealedAt(head, seg) < 0 && !slices.Contains(head.Dropped, seg):
+		return fateDropped // never used; the manifest that took it from the head may have had no answer
 	case st == stateDropped:
 		return fateUsed // removeDoomed sees to it when it is time
 	}

@@ -8,9 +8,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/mediumtest"
 	"github.com/atollstore/atoll/internal/stream"
+	"github.com/atollstore/atoll/internal/wire"
 )
 
 // A segment that is registered without an answer leaves the head, also if no other follows.
@@ -31,10 +33,7 @@ func TestUnansweredRegistration(t *testing.T) {
 			return h
 		}
 		before := head()
-		c.SlowCatalog(100 * time.Millisecond)
-		ctx, cancel := context.WithTimeout(t.Context(), 150*time.Millisecond) // between the request and its answer
-		defer cancel()
-		if _, err := k.m.Registry().Register(ctx, catalog.Hot, before.Sealed[0].Seg.Copyset, 64); err == nil {
+		if _, err := k.m.Registry().Register(losingAnswer(t, c), catalog.Hot, before.Sealed[0].Seg.Copyset, 64); err == nil {
 			t.Fatal("the answer has arrived")
 		}
 		after := head()
@@ -105,4 +104,59 @@ func TestCheckIgnoresRemovedNode(t *testing.T) {
 			t.Errorf("without any replica: %v", err)
 		}
 	})
+}
+
+// A coded segment that is registered without an answer leaves the head, also if nothing more is encoded.
+func TestUnansweredCodedSegment(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
+		o := c.Owner("a")
+		k := openToy(t, o, o.Create("toy", 64).ID)
+		set, err := o.Nodes.Pick(t.Context(), catalog.Policy{Replicas: 3}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		if _, err := k.m.RegisterShards(losingAnswer(t, c), set.ID, 64); err == nil {
+			t.Fatal("the answer has arrived")
+		}
+		time.Sleep(time.Minute)
+		if h, err := o.Catalog.Head(t.Context(), k.m.Info().ID); err != nil || len(h.Unsealed) > 0 || len(h.Dropped) != 1 {
+			t.Errorf("unsealed %v, dropped %v: %v", h.Unsealed, h.Dropped, err)
+		}
+	})
+}
+
+// An abandoned segment is deleted although a manifest took it from the head unnoticed, and a node is down.
+func TestAbandonedSegmentIsDeleted(t *testing.T) {
+	inBubble(t, 4, func(t *testing.T, c *mediumtest.Cluster) {
+		ctx, o := t.Context(), c.Owner("a")
+		k := openToy(t, o, o.Create("toy", 64).ID)
+		set, err := o.Nodes.Pick(ctx, catalog.Policy{Replicas: 3}, []atoll.NodeID{4})
+		if err := errors.Join(err, k.put(1, 7), k.checkpoint()); err != nil {
+			t.Fatal(err)
+		}
+		seg, err := k.m.Registry().Register(ctx, catalog.Hot, set.ID, 64)
+		if err := errors.Join(err, c.Node(1).Create(ctx, seg, k.m.Epoch(), 64), k.m.Registry().Abandon(ctx, seg)); err != nil {
+			t.Fatal(err)
+		}
+		if err := k.m.ForgetDropped(ctx); err != nil {
+			t.Fatal(err)
+		}
+		c.Kill(4)
+		time.Sleep(time.Minute)
+		list, err := o.Nodes.ListNode(ctx, 1, nil)
+		if err != nil || slices.ContainsFunc(list, func(s wire.SegmentInfo) bool { return s.Seg == seg }) {
+			t.Errorf("node 1 holds %v: %v", list, err)
+		}
+		c.Restart(4)
+		k.check(t, map[uint64]uint64{1: 7})
+	})
+}
+
+// losingAnswer returns a context that ends between a request to the catalog and its answer.
+func losingAnswer(t *testing.T, c *mediumtest.Cluster) context.Context {
+	c.SlowCatalog(100 * time.Millisecond)
+	ctx, cancel := context.WithTimeout(t.Context(), 150*time.Millisecond)
+	t.Cleanup(cancel)
+	return ctx
 }
