@@ -40,7 +40,6 @@ func TestKubernetes(t *testing.T) {
 		{"chart", checkChart},
 		{"unmounted disk", refuseUnmountedDisk},
 		{"install", install},
-		{"capacity", checkCapacity},
 		{"credential", checkCredential},
 		{"write", s.write},
 		{"share", s.share},
@@ -172,16 +171,6 @@ func refuseUnmountedDisk(c cluster) {
 	c.check(unix.Mount("disk", sandbox("disk"), "tmpfs", 0, ""))
 	c.components(allPods)
 	c.awaitReadyServers(3)
-}
-
-func checkCapacity(c cluster) {
-	c.eventually(func() error {
-		out := c.kubectl("-n", namespace, "get", "csistoragecapacities", "-o", `jsonpath={range .items[*]}{.storageClassName}={.capacity} {end}`)
-		if len(strings.Fields(out)) != 4 || strings.Contains(out+" ", "= ") || strings.Contains(out+" ", "=0 ") {
-			return fmt.Errorf("want free space for four classes: %s", out)
-		}
-		return nil
-	})
 }
 
 func install(c cluster) {

@@ -58,8 +58,6 @@ driver:
   fenceAfter: 20s
   # kubelet applies a pod's fsGroup to ext4 and XFS, and never walks a shared file system.
   fsGroupPolicy: ReadWriteOnceWithFSType
-  # Publish each class's free space as a CSIStorageCapacity.
-  storageCapacity: false
   controller:
     resources:
       requests: {cpu: 20m, memory: 64Mi}

@@ -8,7 +8,6 @@ server:
   resources:
     requests: {cpu: 100m, memory: 512Mi}
   settings: {spare: 0}
-driver: {storageCapacity: true}
 snapshots: {groups: true}
 storageClasses:
   atoll-xfs:

@@ -8,7 +8,6 @@ spec:
   attachRequired: false
   podInfoOnMount: false
   seLinuxMount: false
-  storageCapacity: {{ .Values.driver.storageCapacity }}
   fsGroupPolicy: {{ .Values.driver.fsGroupPolicy }}
   volumeLifecycleModes: [Persistent]
 {{- range $name, $class := .Values.storageClasses }}

@@ -1,9 +1,5 @@
 {{- $d := .Values.driver }}
 {{- $sidecars := dict "provisioner" (list) "resizer" (list "--handle-volume-inuse-error=false") }}
-{{- if $d.storageCapacity }}
-{{- /* The objects belong to the Deployment, two owners above the pod. */}}
-{{- $_ := set $sidecars "provisioner" (list "--enable-capacity" "--capacity-for-immediate-binding" "--capacity-ownerref-level=2") }}
-{{- end }}
 {{- if include "atoll.snapshots" . }}
 {{- $_ := set $sidecars "snapshotter" (list (printf "--feature-gates=CSIVolumeGroupSnapshot=%t" .Values.snapshots.groups)) }}
 {{- end }}
@@ -66,11 +62,6 @@ spec:
             {{- range $args }}
             - {{ . }}
             {{- end }}
-          env:
-            - name: NAMESPACE
-              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
-            - name: POD_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
           resources: {{ toJson $.Values.sidecars.resources }}
           volumeMounts:
             - {name: socket, mountPath: /csi}
