@@ -32,7 +32,8 @@ long+='|TestGuestPowerCut|TestGuestDetectsLies|TestControllersComeAndGo|TestMoun
 long+='|TestPeers|TestFieldExpiryAcrossReleases|TestKillDuringSwap|TestSwapBesideRelease|TestMirror'
 long+='|TestEncryptedDisksTellNothing|TestEncryptionLifeCycle|TestMirrorEncryption'
 long+='|TestDamageToEveryObject|TestRemoteDrill|TestCallsSurviveBeingCutShort|TestFileDiff|TestCSIOutages|TestPauseWithoutAnswer'
-long+='|TestBalance|TestDeletedParentKeepsWhatClonesNeed'
+long+='|TestDeletedParentKeepsWhatClonesNeed|TestUnusedCodesAreForgotten|TestVersionsElsewhere'
+long+='|TestNoSpaceAfterOpening|TestHistoryCoded|TestRBDOptions|TestMountsAfterTakeover'
 
 # all runs every package. Flags are passed on.
 all() {

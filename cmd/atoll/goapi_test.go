@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"flag"
+	"fmt"
 	"go/importer"
 	"go/token"
 	"go/types"
@@ -30,7 +31,8 @@ func loadPackage(t *testing.T, dir string) (*token.FileSet, *types.Package) {
 	if _, err := os.ReadDir(dir); err != nil { // makes "go test" depend on the sources
 		t.Fatal(err)
 	}
-	list := exec.Command("go", "list", "-trimpath", "-export", "-f", "{{.ImportPath}} {{.Export}}", ".")
+	trim := fmt.Sprint("-trimpath=", *recordFrom != "") // it compiles everything again
+	list := exec.Command("go", "list", trim, "-export", "-f", "{{.ImportPath}} {{.Export}}", ".")
 	list.Dir, list.Stderr = dir, t.Output()
 	out, err := list.Output()
 	if err != nil {

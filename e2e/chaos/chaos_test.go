@@ -259,7 +259,7 @@ func TestChaos(t *testing.T) {
 		if s.fault == "flip bits" && !t.Run("fio", d.fio) {
 			return
 		}
-		if (s.fault == "small media" || s.fault == "flip bits" || s.fault == "hover at the brim") && !long { // the slowest
+		if slices.Contains([]string{"small media", "flip bits", "lose quorum", "hover at the brim"}, s.fault) && !long { // the slowest
 			continue
 		}
 		if s.fault == "hover at the brim" && d.World.onDisk { // the servers have no disks of their own to fill

@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -241,6 +242,9 @@ func TestDrain(t *testing.T) {
 
 // A node that is added is filled from the others until all are about even.
 func TestBalance(t *testing.T) {
+	if os.Getenv("ATOLL_LONG") == "" {
+		t.Skip("set ATOLL_LONG=1")
+	}
 	t.Parallel()
 	s := healing(t, "--disk-limit", "256M")
 	defer mustStop(t, s)

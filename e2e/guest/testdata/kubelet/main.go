@@ -45,7 +45,7 @@ func expect(ok bool, format string, args ...any) {
 }
 
 func eventually(what string, done func() bool) {
-	for end := time.Now().Add(patience); !done(); time.Sleep(100 * time.Millisecond) {
+	for end := time.Now().Add(patience); !done(); <-time.After(100 * time.Millisecond) {
 		expect(time.Now().Before(end), "not within %v: %s", patience, what)
 	}
 }
