@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,9 @@ import (
 // clients see no error, all servers show certificates of the new one, and all come back
 // after they were killed at once.
 func TestReplaceAuthority(t *testing.T) {
+	if os.Getenv("ATOLL_LONG") == "" {
+		t.Skip("set ATOLL_LONG=1; internal/server has a shorter one")
+	}
 	t.Parallel()
 	c := &cluster{t: t}
 	a := c.join("controller,node")

@@ -33,7 +33,7 @@ long+='|TestPeers|TestFieldExpiryAcrossReleases|TestKillDuringSwap|TestSwapBesid
 long+='|TestEncryptedDisksTellNothing|TestEncryptionLifeCycle|TestMirrorEncryption'
 long+='|TestDamageToEveryObject|TestRemoteDrill|TestCallsSurviveBeingCutShort|TestFileDiff|TestCSIOutages|TestPauseWithoutAnswer'
 long+='|TestDeletedParentKeepsWhatClonesNeed|TestUnusedCodesAreForgotten|TestVersionsElsewhere'
-long+='|TestNoSpaceAfterOpening|TestHistoryCoded|TestRBDOptions|TestMountsAfterTakeover'
+long+='|TestNoSpaceAfterOpening|TestHistoryCoded|TestRBDOptions|TestMountsAfterTakeover|TestBugsOfOthersAfterTakeover'
 
 # all runs every package. Flags are passed on.
 all() {
