@@ -60,6 +60,9 @@ func packInfo(s state, l catalog.Lane, code catalog.Code, c atoll.CopysetID) uin
 }
 
 func (s *slot) get() (st state, lane catalog.Lane, copyset atoll.CopysetID) {
+	if s == nil { // its chunk has left the table
+		return stateGone, 0, 0
+	}
 	v := s.info.Load()
 	return state(v), catalog.Lane(v >> 8), atoll.CopysetID(v >> 32)
 }
@@ -68,6 +71,9 @@ func (s *slot) setState(st state) { s.info.Store(s.info.Load()&^0xff | uint64(st
 
 // code returns the code of a coded segment, zero for others.
 func (s *slot) code() catalog.Code {
+	if s == nil {
+		return catalog.Code{}
+	}
 	v := s.info.Load()
 	return catalog.Code{Data: int(v >> 16 & 0xff), Parity: int(v >> 24 & 0xff)}
 }
