@@ -22,7 +22,6 @@ import (
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium/db"
@@ -75,31 +74,8 @@ type Env struct {
 
 // Media is the part of mediaset.Set that frontends use. It has no way to open a medium.
 type Media interface {
-	EachOf(ctx context.Context, kind catalog.MediumKind, fn func(catalog.Medium)) error
 	OnWanted(release func())
-
-	// The NBD frontend uses these methods.
-	SetNBD(*nbd.Server)
-	Exports(ctx context.Context, seen func(catalog.Medium) bool) ([]nbd.ExportInfo, error)
-	Stat(ctx context.Context, name string) (nbd.Info, error)
-	Contexts(ctx context.Context, name string) ([]string, error)
-	Release(nbd.Device)
-	DropClients(nbd.Device)
-	Connect(context.Context, *mediaset.Handle, *nbd.Session) (nbd.Epochs, error)
-
-	// The files frontend registers its mounts with SetMounts.
 	SetMounts(mediaset.MountLister)
-
-	// ImportDatabase serves imports of Redis's files.
-	ImportDatabase(ctx context.Context, s *mediaset.EngineHandle, load func(*db.DB) error) (*db.DB, error)
-
-	// PeekDatabase serves Redis's INFO.
 	PeekDatabase(atoll.MediumID) *db.DB
-
-	// SwapNames serves SWAPDB.
-	SwapNames(ctx context.Context, a, b *mediaset.EngineHandle) error
-
-	// MiMei's imports use these methods.
 	AnyImportLocked() bool
-	LockForImport(ctx context.Context, s *mediaset.EngineHandle, on bool) error
 }

@@ -43,9 +43,9 @@ const (
 func (s *Monitor) knownDefects(st *catalog.State) map[catalog.DefectKey]catalog.Defect {
 	all := map[catalog.DefectKey]catalog.Defect{}
 	maps.Copy(all, st.Defects)
-	maps.Copy(all, s.volumes.UnrecordedDoubts())
+	maps.Copy(all, s.volumes.UnrecordedDefects())
 	maps.DeleteFunc(all, func(k catalog.DefectKey, _ catalog.Defect) bool {
-		return k.Code == catalog.DefectInDoubt && s.volumes.Owns(k.Medium)
+		return k.Code == catalog.DefectInDoubt && s.volumes.IsPrimary(k.Medium)
 	})
 	return all
 }
@@ -58,10 +58,10 @@ func (s *Monitor) checkOpenMedia(context.Context) {
 		if !o.Usable() {
 			continue
 		}
-		if err := o.Slot.Err(); err != nil && !errors.Is(err, atoll.ErrClosed) {
+		if err := o.Slot().Err(); err != nil && !errors.Is(err, atoll.ErrClosed) {
 			found = append(found, catalog.Problem{
-				Code: "medium-failed", Severity: catalog.SeverityCritical, Object: o.Name, Private: true, Text: fmt.Sprintf("%q cannot be used: %v", o.Name, err),
-				Fix: fmt.Sprintf(`it is reopened automatically; fix the other problems first, then "atoll verify %s"`, o.Name),
+				Code: "medium-failed", Severity: catalog.SeverityCritical, Object: o.Name(), Private: true, Text: fmt.Sprintf("%q cannot be used: %v", o.Name(), err),
+				Fix: fmt.Sprintf(`it is reopened automatically; fix the other problems first, then "atoll verify %s"`, o.Name()),
 			})
 		}
 	}
@@ -86,13 +86,13 @@ func (s *Monitor) checkOpenMedia(context.Context) {
 // whether it wrote to the catalog.
 func (s *Monitor) updateDefects(ctx context.Context, o *mediaset.Handle, incomplete bool) (wrote bool, err error) {
 	for _, code := range []catalog.DefectCode{catalog.DefectInDoubt, catalog.DefectIncomplete} {
-		key := catalog.DefectKey{Medium: o.ID, Code: code}
+		key := catalog.DefectKey{Medium: o.ID(), Code: code}
 		_, recorded := s.cat.State().Defects[key]
 		switch is := code == catalog.DefectIncomplete && incomplete; {
 		case is == recorded:
 			continue
 		case is:
-			err = s.cat.SetDefect(ctx, key, mediaset.NewDefect(o.Medium.Info(), ""))
+			err = s.cat.SetDefect(ctx, key, mediaset.NewDefect(o.Medium().Info(), ""))
 		default:
 			err = s.cat.ClearDefect(ctx, key)
 		}
@@ -222,7 +222,7 @@ func (t *defectMaintainer) maintain(ctx context.Context, key catalog.DefectKey, 
 	if owner, err := s.volumes.PrimaryOf(ctx, rec.ID); err != nil || owner != nil || s.volumes.Has(rec.ID) || s.volumes.IsForced(rec.ID) {
 		return err // The medium's primary handles the defect.
 	}
-	return s.volumes.Visiting(ctx, rec, defectVisit, func(ctx context.Context, o *mediaset.Handle) error {
+	return s.volumes.Borrow(ctx, rec, defectVisit, func(ctx context.Context, o *mediaset.Handle) error {
 		tick := time.NewTicker(250 * time.Millisecond)
 		defer tick.Stop()
 		for {

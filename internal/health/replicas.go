@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/controller"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 const (
@@ -61,7 +62,7 @@ func (a *ReplicaAudit) step(ctx context.Context) {
 // Run audits all media once.
 func (a *ReplicaAudit) Run(ctx context.Context, st *catalog.State) error {
 	s := a.s
-	media, err := s.volumes.AllMedia(ctx)
+	media, err := naming.AllMedia(ctx, s.cat)
 	if err != nil {
 		return err
 	}
@@ -160,12 +161,12 @@ func (s *Monitor) KeepAllReplicas(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, keeperPass)
 	defer cancel()
-	err, writes := s.volumes.RecordDoubts(ctx, defectWrites), 0
+	err, writes := s.volumes.RecordDefects(ctx, defectWrites), 0
 	for _, o := range s.volumes.Handles() {
 		if writes >= defectWrites || ctx.Err() != nil {
 			break
 		}
-		if !o.Usable() || !o.Medium.Serves() {
+		if !o.Usable() || !o.Medium().Serves() {
 			continue
 		}
 		_, wrote, kerr := s.keepReplicas(ctx, o)
@@ -181,30 +182,30 @@ func (s *Monitor) KeepAllReplicas(ctx context.Context) {
 // keepReplicas does the work of KeepAllReplicas for one medium. It reports whether the medium is incomplete,
 // and whether it wrote to the catalog.
 func (s *Monitor) keepReplicas(ctx context.Context, o *mediaset.Handle) (incomplete, wrote bool, err error) {
-	if p := o.Medium.Info().Policy; s.mayRise(p) {
-		rec, err := s.cat.Medium(ctx, o.ID)
+	if p := o.Medium().Info().Policy; s.mayRise(p) {
+		rec, err := s.cat.Medium(ctx, o.ID())
 		if err != nil || rec.Policy == p { // The leader has not reached this medium yet.
 			return true, false, err
 		}
-		if err := o.Medium.Update(ctx, func(*catalog.Medium) {}); err != nil { // The empty update reloads the record.
+		if err := o.Medium().Update(ctx, func(*catalog.Medium) {}); err != nil { // The empty update reloads the record.
 			return true, false, err
 		}
 	}
-	gone := func(code catalog.Code) bool { return !o.Medium.HoldsCode(code) }
-	if slices.ContainsFunc(o.Medium.Info().FormerCodes, gone) {
-		err := o.Medium.Update(ctx, func(m *catalog.Medium) { m.FormerCodes = slices.DeleteFunc(slices.Clone(m.FormerCodes), gone) })
+	gone := func(code catalog.Code) bool { return !o.Medium().HoldsCode(code) }
+	if slices.ContainsFunc(o.Medium().Info().FormerCodes, gone) {
+		err := o.Medium().Update(ctx, func(m *catalog.Medium) { m.FormerCodes = slices.DeleteFunc(slices.Clone(m.FormerCodes), gone) })
 		if err != nil {
 			return false, false, err
 		}
 	}
-	short := o.Medium.Shortfall()
-	if wrote, err = s.updateDefects(ctx, o, short.Any()); err != nil || short.Narrow == 0 || !s.nodes.Whole(o.Medium.Info().Policy) {
+	short := o.Medium().Shortfall()
+	if wrote, err = s.updateDefects(ctx, o, short.Any()); err != nil || short.Narrow == 0 || !s.nodes.Whole(o.Medium().Info().Policy) {
 		return short.Any(), wrote, err
 	}
 	if short.Recent > 0 {
-		err = o.Volume.Checkpoint(ctx)
+		err = o.Volume().Checkpoint(ctx)
 	}
-	o.Volume.Reclaim()
+	o.Volume().Reclaim()
 	return true, wrote, err
 }
 

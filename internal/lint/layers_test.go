@@ -74,7 +74,7 @@ var layers = map[string]int{
 	"internal/gateway/fuse":  9,
 	"internal/gateway/resp":  9,
 	"internal/gateway/http":  9,
-	"internal/gateway/mimei": 10,
+	"internal/gateway/mimei": 14,
 	"mimei":                  9, // its client for Go
 
 	"internal/cli/client": 8,
@@ -90,49 +90,54 @@ var layers = map[string]int{
 	"internal/settings":       8,
 	"internal/member":         9,
 	"internal/mediaset":       9,
-	"internal/disks":          10,
-	"internal/route":          10,
-	"internal/health":         11,
-	"internal/maintenance":    11,
-	"internal/offsite":        11,
-	"internal/frontend":       11,
-	"internal/mirror":         11,
-	"internal/service":        12,
-	"internal/frontend/nbd":   13,
-	"internal/frontend/redis": 13,
-	"internal/frontend/mimei": 13,
-	"internal/frontend/files": 13,
-	"internal/frontend/curve": 13,
+	"internal/naming":         8,
+	"internal/quota":          10,
+	"internal/mediastats":     11,
+	"internal/export":         12,
+	"internal/ingest":         13,
+	"internal/disks":          14,
+	"internal/route":          14,
+	"internal/health":         15,
+	"internal/maintenance":    15,
+	"internal/offsite":        15,
+	"internal/frontend":       15,
+	"internal/mirror":         15,
+	"internal/service":        16,
+	"internal/frontend/nbd":   17,
+	"internal/frontend/redis": 17,
+	"internal/frontend/mimei": 17,
+	"internal/frontend/files": 17,
+	"internal/frontend/curve": 17,
 
-	"internal/server": 14,
+	"internal/server": 18,
 
-	"internal/csi/node": 14,
+	"internal/csi/node": 18,
 
-	"bench":        15,
-	"bench/files":  15,
-	"internal/cli": 15,
+	"bench":        19,
+	"bench/files":  19,
+	"internal/cli": 19,
 
 	"internal/csi/driver": 9,
-	"internal/csi":        16,
+	"internal/csi":        20,
 
-	"internal/demo":      16,
-	"internal/cli/rbd":   16,
-	"internal/cli/curve": 16,
+	"internal/demo":      20,
+	"internal/cli/rbd":   20,
+	"internal/cli/curve": 20,
 
-	"cmd/atoll": 17,
+	"cmd/atoll": 21,
 
-	"e2e":          18, // tests only
-	"e2e/chaos":    18,
-	"e2e/curve":    18,
-	"e2e/dist":     18,
-	"e2e/gateways": 18,
-	"e2e/guest":    18,
-	"e2e/manual":   18,
-	"e2e/rbd":      18,
+	"e2e":          22, // tests only
+	"e2e/chaos":    22,
+	"e2e/curve":    22,
+	"e2e/dist":     22,
+	"e2e/gateways": 22,
+	"e2e/guest":    22,
+	"e2e/manual":   22,
+	"e2e/rbd":      22,
 
 	"internal/csi/credential": 8,
 
-	"e2e/kubernetes": 18,
+	"e2e/kubernetes": 22,
 }
 
 // foreign says which package may import a large dependency: each foreign thing
@@ -199,6 +204,9 @@ func TestImportsPointDown(t *testing.T) {
 			}
 			if ours && layers[below] >= level && !strings.HasPrefix(below, name+"/") {
 				t.Errorf("%s (level %d) imports %s (level %d)", name, level, below, layers[below])
+			}
+			if name == "internal/mediaset" && strings.HasPrefix(below, "internal/gateway/") {
+				t.Errorf("%s imports the gateway %s", name, below)
 			}
 			for dep, owners := range foreign {
 				if strings.HasPrefix(imp, dep) && !contains(owners, name) {

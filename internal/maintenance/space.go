@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/quota"
 )
 
 const (
@@ -30,20 +31,20 @@ func (t *Tender) reclaimClosed(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.volumes.SetClosedGarbage(mediaset.SumOf(garbage))
+	s.opts.Quotas.SetClosedGarbage(quota.SumOf(garbage))
 	maps.DeleteFunc(t.drained, func(id atoll.MediumID, _ time.Time) bool { return garbage[id] == 0 })
 	ids := slices.SortedFunc(maps.Keys(garbage), func(a, b atoll.MediumID) int { return cmp.Compare(garbage[b], garbage[a]) })
 	until := time.Now().Add(careTime)
 	for i, id := range ids {
 		// Each pass checks some of the records, for media that were removed.
-		short, checks := s.volumes.ShortOfSpace(), i%(len(ids)/carePass+1) == t.passes%(len(ids)/carePass+1)
+		short, checks := s.opts.Quotas.ShortOfSpace(), i%(len(ids)/carePass+1) == t.passes%(len(ids)/carePass+1)
 		if !checks && !short || time.Now().After(until) {
 			continue
 		}
 		rec, err := s.cat.Medium(ctx, id)
 		switch {
 		case errors.Is(err, atoll.ErrNotExist) || err == nil && rec.State != catalog.MediumLive && rec.State != catalog.MediumTrashed:
-			s.volumes.ClearGarbage(ctx, id)
+			_ = s.cat.ClearGarbage(ctx, id) // The next pass tries again.
 		case err != nil:
 			return err
 		case short && time.Since(t.drained[id]) > drainAgain:
@@ -52,7 +53,7 @@ func (t *Tender) reclaimClosed(ctx context.Context) error {
 		}
 	}
 	t.passes++
-	if s.volumes.ShortOfSpace() {
+	if s.opts.Quotas.ShortOfSpace() {
 		return t.recoverDead(ctx, until)
 	}
 	return nil
@@ -88,20 +89,20 @@ func (t *Tender) drain(ctx context.Context, rec catalog.Medium) {
 	if n, err := t.w.volumes.PrimaryOf(ctx, rec.ID); err != nil || n != nil || s.volumes.Has(rec.ID) {
 		return
 	}
-	err := t.w.volumes.Visiting(ctx, rec, careTime, func(ctx context.Context, o *mediaset.Handle) error {
-		if o.Volume.Stats().LogBytes > mediaset.ReplayBytes {
-			if err := o.Volume.Checkpoint(ctx); err != nil {
+	err := t.w.volumes.Borrow(ctx, rec, careTime, func(ctx context.Context, o *mediaset.Handle) error {
+		if o.Volume().Stats().LogBytes > mediaset.ReplayBytes {
+			if err := o.Volume().Checkpoint(ctx); err != nil {
 				return err
 			}
 		}
-		o.Volume.Reclaim()
+		o.Volume().Reclaim()
 		last, since := int64(0), time.Now()
 		return mediaset.Poll(ctx, o, func() bool {
-			left := o.Volume.Reclaimable()
+			left := o.Volume().Reclaimable()
 			if left != last {
 				last, since = left, time.Now()
 			}
-			return left < mediaset.GarbageBytes || time.Since(since) > drainStill
+			return left < quota.GarbageBytes || time.Since(since) > drainStill
 		})
 	})
 	if err != nil && ctx.Err() == nil && !errors.Is(err, atoll.ErrBusy) {

@@ -74,7 +74,7 @@ func (w *Worker) tend(ctx context.Context) {
 	defer w.volumes.OnClose(cancel)()
 	var wg sync.WaitGroup
 	defer wg.Wait() // tend returns only when ctx has ended
-	wg.Go(func() { w.volumes.ReportSpace(ctx) })
+	wg.Go(func() { w.opts.Quotas.ReportSpace(ctx) })
 	t := NewTender(w)
 	tick := time.NewTicker(tendEvery)
 	defer tick.Stop()
@@ -86,7 +86,7 @@ func (w *Worker) tend(ctx context.Context) {
 		}
 		if !w.leads() {
 			t = NewTender(w)
-			w.volumes.SetClosedGarbage(0)
+			w.opts.Quotas.SetClosedGarbage(0)
 			continue
 		}
 		if err := t.shrinkAll(ctx, time.Now()); err != nil && ctx.Err() == nil {

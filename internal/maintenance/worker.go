@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/quota"
 	"github.com/atollstore/atoll/internal/stream"
 )
 
@@ -28,6 +29,7 @@ type Options struct {
 	Catalog  *catalog.Catalog
 	Nodes    *stream.Nodes
 	Media    *mediaset.Set
+	Quotas   *quota.Service
 	Versions Versions
 	Keys     *crypt.Keyring // Keys is nil without a cluster key.
 	// Client returns a client of a server's API whose calls end with that server's lease.

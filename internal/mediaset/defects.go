@@ -18,35 +18,35 @@ func NewDefect(rec catalog.Medium, detail string) catalog.Defect {
 	return catalog.Defect{Name: rec.Name, Removed: rec.State != catalog.MediumLive, Detail: detail}
 }
 
-// noteDoubt remembers that an open failed because the medium's replicas could not be verified. A nil
+// noteUnverified remembers that an open failed because the medium's replicas could not be verified. A nil
 // doubt clears the entry.
-func (v *Set) noteDoubt(rec catalog.Medium, doubt *stream.DoubtError) {
+func (v *Set) noteUnverified(rec catalog.Medium, doubt *stream.DoubtError) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	key := catalog.DefectKey{Medium: rec.ID, Code: catalog.DefectInDoubt}
 	if doubt == nil {
-		delete(v.mu.doubts, key)
+		delete(v.mu.unrecorded, key)
 		return
 	}
-	if v.mu.doubts == nil {
-		v.mu.doubts = map[catalog.DefectKey]catalog.Defect{}
+	if v.mu.unrecorded == nil {
+		v.mu.unrecorded = map[catalog.DefectKey]catalog.Defect{}
 	}
 	d := NewDefect(rec, "")
 	d.Forcible = doubt.Forcible
-	v.mu.doubts[key] = d
+	v.mu.unrecorded[key] = d
 }
 
-// UnrecordedDoubts returns the DefectInDoubt defects that the catalog may not have yet.
-func (v *Set) UnrecordedDoubts() map[catalog.DefectKey]catalog.Defect {
+// UnrecordedDefects returns the DefectInDoubt defects that the catalog may not have yet.
+func (v *Set) UnrecordedDefects() map[catalog.DefectKey]catalog.Defect {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return maps.Clone(v.mu.doubts)
+	return maps.Clone(v.mu.unrecorded)
 }
 
-// RecordDoubts moves the unrecorded DefectInDoubt defects into the catalog, in at most limit writes.
-func (v *Set) RecordDoubts(ctx context.Context, limit int) error {
+// RecordDefects moves the unrecorded DefectInDoubt defects into the catalog, in at most limit writes.
+func (v *Set) RecordDefects(ctx context.Context, limit int) error {
 	writes := 0
-	for key, d := range v.UnrecordedDoubts() {
+	for key, d := range v.UnrecordedDefects() {
 		if have, known := v.cat.State().Defects[key]; !known || have.Forcible != d.Forcible {
 			if writes++; writes > limit {
 				return nil
@@ -56,7 +56,7 @@ func (v *Set) RecordDoubts(ctx context.Context, limit int) error {
 			}
 		}
 		v.mu.Lock()
-		delete(v.mu.doubts, key)
+		delete(v.mu.unrecorded, key)
 		v.mu.Unlock()
 	}
 	return nil

@@ -3,7 +3,7 @@
 // A Set opens a medium on demand, shares it among its users as a Handle, and closes it when
 // it is idle, has failed or is handed over. A file system or database is opened inside its
 // volume (engine.go) and used through an EngineHandle. A version is read at any server, without being
-// the primary (views.go). Quotas and rate limits are enforced here.
+// the primary (views.go). Packages quota, export and mediastats plug in through hooks.go.
 //
 // Rules:
 //
@@ -12,16 +12,7 @@
 //   - Two databases swap names only while both are closed (swap.go).
 //   - Whoever replaces a medium's contents takes it with Set.Exclusive, and ends whole or not at
 //     all, also by silence, a crash, or the loss of the lease (exclusive.go, rollback.go).
-//   - The raw pages of a version of any kind go out by a PageReader and in by a PageWriter. Clients
-//     see only whole versions of what is written (pagewriter.go).
 //   - Set's mutex is held for memory work only.
-//
-// Invariants of a volume's sole writer (writers.go):
-//
-//   - Y1: a client enters the head as the sole writer only after a flush during which no change
-//     ran. So every acknowledged write that is not durable is its own.
-//   - Y2: no change of anybody else begins, nor a restore, until the head has lost that entry.
-//   - Y3: a session that was displaced changes nothing more.
 //
 // The package neither authorizes nor forwards: callers do that first.
 package mediaset

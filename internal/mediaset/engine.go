@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -15,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
@@ -35,7 +35,7 @@ type Engine interface {
 // A restore replaces the engine.
 type EngineSlot struct {
 	reopen func(context.Context) (Engine, error) // reopen is nil for a plain volume.
-	room   *allowance                            // room tracks the quota. It is nil for a version.
+	quota  Quota                                 // quota is nil for a version.
 	mu     sync.RWMutex                          // mu is held while the engine is replaced.
 	engine Engine
 	ended  chan struct{} // ended is closed when the current engine closes.
@@ -99,7 +99,7 @@ func (v *Set) dropFailed(i *EngineSlot, id atoll.MediumID) {
 	v.mu.Lock()
 	o, version := v.mu.open[id], false
 	for key, w := range v.mu.views {
-		if &w.inside == i {
+		if &w.slot == i {
 			delete(v.mu.views, key) // The view's last user closes it.
 			version = true
 		}
@@ -107,14 +107,14 @@ func (v *Set) dropFailed(i *EngineSlot, id atoll.MediumID) {
 	v.mu.Unlock()
 	if version {
 		i.abort()
-	} else if o != nil && &o.Slot == i {
-		v.Drop(o)
+	} else if o != nil && &o.slot == i {
+		o.Drop()
 	}
 }
 
 // openEngine opens the file system or database in a volume.
 func (v *Set) openEngine(ctx context.Context, vol *volume.Volume, rec catalog.Medium, i *EngineSlot) (Engine, error) {
-	log, room := v.log.With("medium", rec.ID), i.room
+	log := v.log.With("medium", rec.ID)
 	older := v.cat.State().Cluster.Level < 2
 	switch rec.Kind {
 	case catalog.KindFS:
@@ -123,10 +123,10 @@ func (v *Set) openEngine(ctx context.Context, vol *volume.Volume, rec catalog.Me
 			Medium: uint64(rec.ID), Epoch: uint64(i.epoch), Version: i.version, Restored: i.restored,
 			UID: uint32(os.Getuid()), GID: uint32(os.Getgid()), // Otherwise a server that is not root could not write to its own mount.
 			Space: func() (total, free int64) {
-				if room == nil {
-					return v.holds(rec.Policy)
+				if i.quota == nil {
+					return v.capacity(rec.Policy)
 				}
-				return room.room(math.MaxInt64/2, math.MaxInt64/2) // This reports only the quota. The volume knows the free space.
+				return i.quota.Space() // This reports only the quota. The volume knows the free space.
 			},
 		})
 		if err != nil {
@@ -144,15 +144,15 @@ func (v *Set) openEngine(ctx context.Context, vol *volume.Volume, rec catalog.Me
 		}
 		return d, nil
 	}
-	return nil, fmt.Errorf("open %s %q: %w", KindName(rec.Kind), rec.Name, atoll.ErrUnsupported)
+	return nil, fmt.Errorf("open %s %q: %w", naming.KindName(rec.Kind), rec.Name, atoll.ErrUnsupported)
 }
 
-// holds returns the total and free capacity for data under a policy, after any erasure coding.
-func (v *Set) holds(p catalog.Policy) (total, free int64) {
+// capacity returns the total and free capacity for data under a policy, after any erasure coding.
+func (v *Set) capacity(p catalog.Policy) (total, free int64) {
 	if !p.IsCoded() {
-		return v.room(int64(max(p.Replicas, 1)))
+		return v.nodeSpace(int64(max(p.Replicas, 1)))
 	}
-	total, free = v.room(int64(p.Data + p.Parity))
+	total, free = v.nodeSpace(int64(p.Data + p.Parity))
 	return total * int64(p.Data), free * int64(p.Data)
 }
 
@@ -162,6 +162,21 @@ func (i *EngineSlot) current() (Engine, <-chan struct{}) {
 	i.mu.RLock()
 	defer i.mu.RUnlock()
 	return i.engine, i.ended
+}
+
+// Engine returns the engine, or nil if there is none. It waits while the engine is being replaced.
+func (i *EngineSlot) Engine() Engine {
+	engine, _ := i.current()
+	return engine
+}
+
+// Peek is like Engine, but returns nil instead of waiting.
+func (i *EngineSlot) Peek() Engine {
+	if !i.mu.TryRLock() {
+		return nil
+	}
+	defer i.mu.RUnlock()
+	return i.engine
 }
 
 // Err returns the failure that requires the engine to be reopened, or nil.
@@ -176,8 +191,7 @@ func (i *EngineSlot) Err() error {
 
 // Done returns a file system's operation counters, or nil for other media.
 func (i *EngineSlot) Done() []fs.Done {
-	t, _ := i.current()
-	if f, ok := t.(*fs.FS); ok {
+	if f, ok := i.Engine().(*fs.FS); ok {
 		return f.Done()
 	}
 	return nil
@@ -250,18 +264,24 @@ type restart struct {
 // restartEngine closes the medium's engine, which evicts its clients, and opens what the volume
 // holds then. It is the only way to change the pages beneath an engine.
 func (o *Handle) restartEngine(ctx context.Context, r restart) (err error) {
-	defer o.tellDatabase() // A new engine does not know that its quota is used up.
-	i := &o.Slot
+	defer o.quota.NotifyEngine() // A new engine does not know that its quota is used up.
+	i := &o.slot
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	rec := o.Medium.Info()
+	rec := o.medium.Info()
 	switch {
 	case i.closed:
-		return fmt.Errorf("%s: %w", Called(rec), atoll.ErrClosed)
+		return fmt.Errorf("%s: %w", naming.Called(rec), atoll.ErrClosed)
 	case r.by == nil && Receiving(rec):
 		return RefuseReceiving(rec)
 	case r.by != i.holder.Load():
-		return errImporting(rec.Kind)
+		return errImporting(rec)
+	}
+	if i.reopen == nil && r.by != nil && r.meanwhile != nil {
+		// The holder of a plain volume keeps others out by itself. The lock would only block status and metrics.
+		i.mu.Unlock()
+		defer i.mu.Lock()
+		return r.meanwhile(ctx)
 	}
 	if i.engine != nil {
 		if r.discard {
@@ -309,3 +329,16 @@ func (b *broken) Close(context.Context) error { return nil }
 
 // Abort implements Engine.
 func (b *broken) Abort() {}
+
+// nodeSpace returns the total and free capacity of the active nodes, divided by copies. It counts space
+// only up to the level at which nodes refuse new segments.
+func (v *Set) nodeSpace(copies int64) (total, free int64) {
+	for _, n := range v.cat.State().Nodes {
+		if n.State == catalog.NodeActive && n.Up {
+			kept := n.Report.Total * (100 - atoll.HighWaterPercent) / 100
+			total += n.Report.Total - kept
+			free += max(n.Report.Free-kept, 0)
+		}
+	}
+	return total / copies, free / copies
+}

@@ -6,6 +6,8 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 // EngineHandle is a gateway's reference to the engine of a medium or version. Leave releases it.
@@ -19,37 +21,29 @@ type EngineHandle struct {
 	Open  *Handle // Open is nil for a version.
 }
 
-// VisitRecord opens the working state of a file system or database, or a version if that is not
-// empty. Unlike Visit, it ignores the lock that LockForImport sets.
-func (v *Set) VisitRecord(ctx context.Context, rec catalog.Medium, version string) (*EngineHandle, error) {
-	name, kind := rec.Name, rec.Kind
+// OpenEngine opens the working state of a file system or database, or a version if that is not
+// empty. Unlike OpenEngineByName, it ignores the lock that ingest.LockForImport sets.
+func (v *Set) OpenEngine(ctx context.Context, rec catalog.Medium, version string) (*EngineHandle, error) {
+	name := rec.Name
 	if version == "" && Mirrored(rec) {
-		return v.visitMirror(ctx, rec)
+		return v.openMirror(ctx, rec)
 	}
 	if version != "" {
-		name += "@" + version
-		dev, _, err := v.OpenVersion(ctx, rec, version)
+		w, _, err := v.OpenView(ctx, rec, version)
 		if err != nil {
 			return nil, err
 		}
-		v.mu.Lock()
-		w := v.mu.viewed[dev]
-		v.mu.Unlock()
-		if w == nil { // The server is stopping.
-			return nil, fmt.Errorf("open %s %q: %w", KindName(kind), name, atoll.ErrClosed)
-		}
-		return newEngineHandle(&w.inside, rec, name, func() { v.Release(dev) })
+		return newEngineHandle(&w.slot, rec, name+"@"+version, w.Release)
 	}
 	o, err := v.Acquire(ctx, rec)
 	if err != nil {
 		return nil, err
 	}
-	if err := RefuseReceiving(o.Medium.Info()); err != nil {
-		v.Put(o)
+	if err := RefuseReceiving(o.medium.Info()); err != nil {
+		o.Release()
 		return nil, err
 	}
-	o.awaitLocking(ctx)
-	s, err := newEngineHandle(&o.Slot, rec, name, func() { v.Put(o) })
+	s, err := newEngineHandle(&o.slot, rec, name, o.Release)
 	if err == nil {
 		s.Open = o
 	}
@@ -62,13 +56,44 @@ func newEngineHandle(i *EngineSlot, rec catalog.Medium, name string, leave func(
 	t, ended := i.current()
 	var err error = moved{fmt.Errorf("it is being replaced or closed: %w", atoll.ErrBusy)}
 	if x := i.importer(); x != nil && x.opts.Engine {
-		err = errImporting(rec.Kind)
+		err = errImporting(rec)
 	} else if t != nil {
 		err = t.Err() // A broken engine always has an error.
 	}
 	if err != nil {
 		leave()
-		return nil, fmt.Errorf("open %s %q: %w", KindName(rec.Kind), name, err)
+		return nil, fmt.Errorf("open %s %q: %w", naming.KindName(rec.Kind), name, err)
 	}
 	return &EngineHandle{Engine: t, Ended: ended, Rec: rec, Leave: leave}, nil
+}
+
+// OpenEngineByName opens the engine of NAME, or of NAME@VERSION for reading. It returns ErrBusy for a
+// working state that an import has locked. The caller releases the handle with Leave.
+func (v *Set) OpenEngineByName(ctx context.Context, kind catalog.MediumKind, name string) (*EngineHandle, error) {
+	medium, version, _ := naming.SplitName(name)
+	rec, err := naming.Find(ctx, v.cat, medium)
+	if err == nil {
+		err = naming.RequireKind(rec, kind)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s, err := v.OpenEngine(ctx, rec, version)
+	if err == nil {
+		err = s.LeaveIfLocked()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// PeekDatabase returns a database that is open here, or nil. It takes no reference, so the database may close at any time.
+func (v *Set) PeekDatabase(id atoll.MediumID) *db.DB {
+	if o := v.Lookup(id); o != nil {
+		if d, ok := o.slot.Peek().(*db.DB); ok && o.Import() == nil && d.Err() == nil {
+			return d
+		}
+	}
+	return nil
 }

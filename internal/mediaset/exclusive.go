@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/settings"
 )
@@ -26,17 +27,15 @@ type ExclusiveOptions struct {
 	// Receiving accepts a receiving medium. That has no clients to keep out and nothing to roll
 	// back, so the other options do not apply to it.
 	Receiving bool
-
-	// locking is set by LockForImport, which may repeat itself and is so brief that clients wait for it.
-	locking bool
+	// Locking says that the holder only sets the import lock, which may be set already. Others wait for it.
+	Locking bool
 }
 
 // Exclusive is the sole use of a medium's working state. It ends with Commit or Abort. If either
 // fails, the medium is closed, and its record decides whether the next open rolls back (rollback.go).
 type Exclusive struct {
-	ID    string
-	Begun time.Time
-
+	id        string
+	begun     time.Time
 	set       *Set
 	o         *Handle
 	opts      ExclusiveOptions
@@ -53,18 +52,18 @@ type Exclusive struct {
 
 // Exclusive keeps all others out of a medium. A volume must have no clients (ErrBusy). Those of a
 // file system or database are evicted after their acknowledged writes have been stored.
-func (v *Set) Exclusive(ctx context.Context, o *Handle, opts ExclusiveOptions) (*Exclusive, error) {
+func (o *Handle) Exclusive(ctx context.Context, opts ExclusiveOptions) (*Exclusive, error) {
 	x := &Exclusive{
-		ID: NewID(), Begun: time.Now(), set: v, o: o, opts: opts, written: o.Volume.Stats().WriteBytes,
+		id: NewID(), begun: time.Now(), set: o.set, o: o, opts: opts, written: o.volume.Stats().WriteBytes,
 		released: make(chan struct{}), seen: time.Now(),
 	}
-	if err := v.ifDetached(ctx, o, func() error { return x.claim(ctx) }); err != nil {
+	if err := o.export.IfDetached(ctx, func() error { return x.claim(ctx) }); err != nil {
 		return nil, err
 	}
 	if x.receiving {
 		return x, nil
 	}
-	if err := o.writers.change(ctx, func() error { return x.prepare(ctx) }); err != nil {
+	if err := o.export.Change(ctx, func() error { return x.prepare(ctx) }); err != nil {
 		return nil, errors.Join(err, x.Abort())
 	}
 	return x, nil
@@ -73,14 +72,14 @@ func (v *Set) Exclusive(ctx context.Context, o *Handle, opts ExclusiveOptions) (
 // claim makes x the medium's holder. It waits a little for the users of a volume, which may be leaving.
 func (x *Exclusive) claim(ctx context.Context) error {
 	busy := func(what string) error {
-		return api.WithHint(fmt.Errorf("volume %q %s: %w", x.o.Name, what, atoll.ErrBusy), "disconnect its clients first")
+		return api.WithHint(fmt.Errorf("volume %q %s: %w", x.o.name, what, atoll.ErrBusy), "disconnect its clients first")
 	}
 	for try := 0; ; try++ {
 		if claimed, err := x.tryClaim(); claimed || err != nil {
 			return err
 		}
 		if try >= 50 {
-			if n := x.set.CountClients(ctx, x.o.Name); n > 0 {
+			if n := x.o.export.Clients(ctx); n > 0 {
 				return busy(fmt.Sprintf("has %d NBD connections", n))
 			}
 		}
@@ -93,33 +92,33 @@ func (x *Exclusive) claim(ctx context.Context) error {
 	}
 }
 
-// tryClaim returns false without an error while a volume has other users.
+// tryClaim returns false without an error while a volume has other users, or the holder is about to end.
 func (x *Exclusive) tryClaim() (bool, error) {
 	x.set.mu.Lock()
 	defer x.set.mu.Unlock()
 	o := x.o
-	rec, taken := o.Medium.Info(), o.Slot.holder.Load() != nil
-	locked := o.importLocked() && !x.opts.locking
+	rec, taken := o.medium.Info(), o.slot.holder.Load() != nil
+	locked := o.importLocked() && !x.opts.Locking
 	x.receiving = Receiving(rec)
 	switch {
+	case o.slot.holder.Load().brief():
+		return false, nil
 	case x.receiving && !x.opts.Receiving:
 		return false, RefuseReceiving(rec)
 	case x.receiving && taken:
-		return false, fmt.Errorf("%s is receiving another version: %w", Called(rec), atoll.ErrBusy)
+		return false, fmt.Errorf("%s is receiving another version: %w", naming.Called(rec), atoll.ErrBusy)
 	case x.receiving:
-	case taken && rec.Kind == catalog.KindVolume:
-		return false, api.WithHint(fmt.Errorf("volume %q has an import in progress: %w", o.Name, atoll.ErrBusy), "wait until that import has finished")
 	case taken || locked:
-		return false, errImporting(rec.Kind)
+		return false, errImporting(rec)
 	case rec.Kind == catalog.KindVolume && o.refs > 1:
 		return false, nil
 	}
-	o.Slot.holder.Store(x)
+	o.slot.holder.Store(x)
 	return true, nil
 }
 
-func errImporting(kind catalog.MediumKind) error {
-	return api.WithHint(fmt.Errorf("the %s has an import in progress: %w", KindName(kind), atoll.ErrBusy), "retry when the import has ended; versions can be read meanwhile")
+func errImporting(rec catalog.Medium) error {
+	return api.WithHint(fmt.Errorf("%s has an import in progress: %w", naming.Called(rec), atoll.ErrBusy), "retry when the import has ended; versions can be read meanwhile")
 }
 
 // prepare evicts the clients and records how to recover from a crash.
@@ -136,8 +135,34 @@ func (x *Exclusive) prepare(ctx context.Context) error {
 	return x.o.restartEngine(ctx, restart{by: x, stayClosed: !x.opts.Engine, meanwhile: x.writeNote})
 }
 
+// brief reports whether x, which may be nil, is about to end: it sets the import lock, or has just
+// made a receiving medium an ordinary one.
+func (x *Exclusive) brief() bool {
+	return x != nil && (x.opts.Locking || x.receiving && !Receiving(x.o.medium.Info()))
+}
+
+// awaitBriefHolder waits for a brief holder, so that the caller is not refused because of it.
+func (o *Handle) awaitBriefHolder(ctx context.Context) {
+	if x := o.slot.holder.Load(); x.brief() {
+		select {
+		case <-x.released:
+		case <-o.ended:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// ID returns the random ID by which a remote client names x.
+func (x *Exclusive) ID() string { return x.id }
+
+// Begun returns when x began.
+func (x *Exclusive) Begun() time.Time { return x.begun }
+
+// Handle returns the medium that x holds, which does not close as idle meanwhile.
+func (x *Exclusive) Handle() *Handle { return x.o }
+
 // Written returns how many bytes the holder has written.
-func (x *Exclusive) Written() int64 { return x.o.Volume.Stats().WriteBytes - x.written }
+func (x *Exclusive) Written() int64 { return x.o.volume.Stats().WriteBytes - x.written }
 
 // Commit keeps what the holder has written, which the holder must have made durable. edit, which may
 // be nil, changes the medium's record in the same step. After an error the outcome is unknown.
@@ -145,45 +170,45 @@ func (x *Exclusive) Commit(ctx context.Context, edit func(*catalog.Medium)) erro
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), CloseTimeout)
 	defer cancel()
 	v, o := x.set, x.o
-	err := o.Medium.Update(ctx, func(m *catalog.Medium) {
+	err := o.medium.Update(ctx, func(m *catalog.Medium) {
 		if settings.Staging.Set(m, ""); edit != nil {
 			edit(m)
 		}
 	})
 	if err != nil {
-		v.Drop(o)
+		o.Drop()
 		return err
 	}
 	if x.note.Base != 0 {
-		if err := o.Volume.DeleteVersion(ctx, x.note.Base); err != nil {
-			v.log.Warn("rollback point of an import not removed; the next open removes it", "medium", o.ID, "ver", x.note.Base, "err", err)
+		if err := o.volume.DeleteVersion(ctx, x.note.Base); err != nil {
+			v.log.Warn("rollback point of an import not removed; the next open removes it", "medium", o.id, "ver", x.note.Base, "err", err)
 		}
 	}
-	receiving := Receiving(o.Medium.Info())
+	receiving := Receiving(o.medium.Info())
 	if receiving != x.receiving {
 		// A catalog that is restored with the former record would let transfers and clients overwrite each other.
-		o.Medium.NoteRecord(ctx)
+		o.medium.NoteRecord(ctx)
 	}
 	if !receiving && !x.opts.Engine && o.restartEngine(ctx, restart{by: x}) != nil {
-		v.Drop(o) // The medium's next user gets the error.
+		o.Drop() // The medium's next user gets the error.
 	}
 	x.release()
 	return nil
 }
 
-// Abort ends x, and undoes its writes if it has Rollback.
+// Abort ends x, and undoes its writes if it has Rollback. A receiving medium keeps them.
 func (x *Exclusive) Abort() error {
 	if x.evicted {
 		ctx, cancel := context.WithTimeout(x.set.closing, CloseTimeout)
 		defer cancel()
-		err := x.disconnect(ctx)
+		err := x.Disconnect(ctx)
 		if err == nil {
 			undo := func(ctx context.Context) error { return x.note.rollBack(ctx, x.o) }
 			err = x.o.restartEngine(ctx, restart{by: x, discard: true, meanwhile: undo})
 		}
 		if err != nil {
-			x.set.Drop(x.o) // x stays the holder, because the next opening would undo what a client wrote now.
-			return fmt.Errorf("roll back import %s: %w", x.ID, err)
+			x.o.Drop() // x stays the holder, because the next opening would undo what a client wrote now.
+			return fmt.Errorf("roll back import %s: %w", x.id, err)
 		}
 	}
 	x.release()
@@ -194,11 +219,11 @@ func (x *Exclusive) Abort() error {
 func (x *Exclusive) release() {
 	x.set.mu.Lock()
 	defer x.set.mu.Unlock()
-	if x.o.Slot.holder.CompareAndSwap(x, nil) {
+	if x.o.slot.holder.CompareAndSwap(x, nil) {
 		x.o.idle = time.Now()
 		close(x.released)
 	}
 }
 
 // Import returns the Exclusive that keeps clients out of the medium, or nil.
-func (o *Handle) Import() *Exclusive { return o.Slot.importer() }
+func (o *Handle) Import() *Exclusive { return o.slot.importer() }

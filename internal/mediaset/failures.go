@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/crypt"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/stream"
 )
 
@@ -82,11 +83,11 @@ func (v *Set) MediaProblems() []catalog.Problem {
 	for _, f := range v.failures.all() {
 		p := catalog.Problem{
 			Code: "medium-failed", Severity: catalog.SeverityCritical, Object: f.name, Private: true,
-			Text: fmt.Sprintf("%s %q cannot be used: %v", KindName(f.kind), f.name, f.err),
+			Text: fmt.Sprintf("%s %q cannot be used: %v", naming.KindName(f.kind), f.name, f.err),
 			Fix:  fmt.Sprintf("the server keeps trying to open it; if all nodes are up (atoll node ls), run: atoll check %s", f.name),
 		}
 		if f.retry.IsZero() {
-			p.Code, p.Text = "medium-stalled", fmt.Sprintf("%s %q cannot be written: %v", KindName(f.kind), f.name, f.err)
+			p.Code, p.Text = "medium-stalled", fmt.Sprintf("%s %q cannot be written: %v", naming.KindName(f.kind), f.name, f.err)
 			p.Fix = "start the nodes that are down or free some space (atoll node ls); writes then resume automatically"
 		}
 		if errors.Is(f.err, crypt.ErrKey) {
@@ -99,18 +100,18 @@ func (v *Set) MediaProblems() []catalog.Problem {
 }
 
 // failure returns why an open medium has to be opened again, or nil.
-func (o *Handle) failure() error { return cmp.Or(o.storeFailure(), o.Slot.Err()) }
+func (o *Handle) failure() error { return cmp.Or(o.storeFailure(), o.slot.Err()) }
 
 // storeFailure is like failure, but ignores the file system or database, which is watched separately.
-func (o *Handle) storeFailure() error { return cmp.Or(o.Medium.Err(), o.Volume.Err()) }
+func (o *Handle) storeFailure() error { return cmp.Or(o.medium.Err(), o.volume.Err()) }
 
 // mustStayOpen reports whether closing an idle medium now could lose acknowledged writes.
 func (o *Handle) mustStayOpen() bool {
-	if !o.Usable() || !o.Medium.Valid() {
+	if !o.Usable() || !o.medium.Valid() {
 		return false
 	}
-	waiting, _ := o.Volume.Backlog()
-	return waiting || !o.Medium.Serves()
+	waiting, _ := o.volume.Backlog()
+	return waiting || !o.medium.Serves()
 }
 
 // patience returns medium.Options.Patient. A file system waits out a loss of quorum, but
@@ -149,13 +150,13 @@ func (v *Set) noteOpen(ctx context.Context, rec catalog.Medium, err error) {
 	v.failures.set(rec, err, time.Now().Add(reopenEvery))
 }
 
-// NoteEnd records whether a medium is being closed because it has failed.
-func (v *Set) NoteEnd(o *Handle) {
-	if err := o.failure(); err != nil && o.Medium.Valid() {
-		v.failures.set(o.Medium.Info(), err, time.Now())
+// noteEnd records whether a medium is being closed because it has failed.
+func (v *Set) noteEnd(o *Handle) {
+	if err := o.failure(); err != nil && o.medium.Valid() {
+		v.failures.set(o.medium.Info(), err, time.Now())
 		return
 	}
-	v.failures.clearStalled(o.ID)
+	v.failures.clearStalled(o.id)
 }
 
 // supervise closes media that have failed, notes those that are stalled, and opens those
@@ -201,11 +202,11 @@ func (v *Set) inspect(before map[*Handle]backlog, now time.Time) map[*Handle]bac
 			continue
 		}
 		if err := o.storeFailure(); err != nil {
-			v.log.Warn("medium failed; reopening", "medium", o.ID, "name", o.Name, "err", err)
-			v.Drop(o)
+			v.log.Warn("medium failed; reopening", "medium", o.id, "name", o.name, "err", err)
+			o.Drop()
 			continue
 		}
-		waiting, progress := o.Volume.Backlog()
+		waiting, progress := o.volume.Backlog()
 		b, known := before[o]
 		if !known || b.progress != progress {
 			b = backlog{progress, now}
@@ -213,10 +214,10 @@ func (v *Set) inspect(before map[*Handle]backlog, now time.Time) map[*Handle]bac
 		if waiting {
 			backlogs[o] = b
 		}
-		if waiting && now.Sub(b.since) >= stalledAfter || o.Medium.Stalled() >= stalledAfter {
-			v.failures.set(o.Medium.Info(), errStalled, time.Time{})
+		if waiting && now.Sub(b.since) >= stalledAfter || o.medium.Stalled() >= stalledAfter {
+			v.failures.set(o.medium.Info(), errStalled, time.Time{})
 		} else {
-			v.failures.clearStalled(o.ID)
+			v.failures.clearStalled(o.id)
 		}
 	}
 	return backlogs
@@ -253,7 +254,7 @@ func (v *Set) reopen(ctx context.Context, id atoll.MediumID, f mediumFailure) {
 	case v.Has(id):
 	default:
 		if o, err := v.Acquire(ctx, rec); err == nil { // Acquire records the outcome.
-			v.Put(o)
+			o.Release()
 		}
 	}
 }

@@ -10,12 +10,12 @@ import (
 	"github.com/atollstore/atoll/internal/stream"
 )
 
-// doubt records the outcome of an attempt to open a medium. If its replicas could not be verified,
-// doubt adds a recovery hint to the error.
-func (v *Set) doubt(rec catalog.Medium, err error) error {
+// explainUnverified records the outcome of an attempt to open a medium. If its replicas could not be verified,
+// explainUnverified adds a recovery hint to the error.
+func (v *Set) explainUnverified(rec catalog.Medium, err error) error {
 	var d *stream.DoubtError
 	inDoubt := errors.As(err, &d)
-	if v.noteDoubt(rec, d); !inDoubt {
+	if v.noteUnverified(rec, d); !inDoubt {
 		return err
 	}
 	return api.WithHint(err, forceHint(rec.Name, d.Forcible))

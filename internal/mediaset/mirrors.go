@@ -11,14 +11,12 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
 // Whoever names a mirrored medium without a version reads the version of its mirror's current
 // snapshot. One catalog record has those of all media of the mirror, so they advance together.
-
-// PropMirrorSnapshot is the property of the hidden versions that mirrors make: the snapshot's ID.
-const PropMirrorSnapshot = "atoll.mirror-snapshot"
 
 // maxMirrorRaces is how often a reader looks again because a newer snapshot has replaced its own.
 const maxMirrorRaces = 4
@@ -27,21 +25,21 @@ const maxMirrorRaces = 4
 func Mirrored(rec catalog.Medium) bool { return settings.Mirror.Of(rec) != "" }
 
 // MirrorVersion returns the number of the version that readers of a mirrored medium get.
-func (v *Set) MirrorVersion(ctx context.Context, rec catalog.Medium) (uint64, error) {
-	m, err := v.cat.Mirror(ctx, settings.Mirror.Of(rec))
+func MirrorVersion(ctx context.Context, cat *catalog.Catalog, rec catalog.Medium) (uint64, error) {
+	m, err := cat.Mirror(ctx, settings.Mirror.Of(rec))
 	if errors.Is(err, atoll.ErrNotExist) { // ErrNotExist would make some gateways create the medium.
-		return 0, api.WithHint(fmt.Errorf("%s belongs to no mirror and has no data: %w", Called(rec), atoll.ErrUnavailable), "remove it")
+		return 0, api.WithHint(fmt.Errorf("%s belongs to no mirror and has no data: %w", naming.Called(rec), atoll.ErrUnavailable), "remove it")
 	}
 	if err != nil {
 		return 0, err
 	}
 	hint := fmt.Sprintf("retry; %q shows how far it is", "atoll mirror ls "+m.Name)
 	if m.Role != catalog.MirrorFollower && m.Role != catalog.MirrorPromoting {
-		return 0, api.WithHint(fmt.Errorf("%s is changing its role in mirror %q: %w", Called(rec), m.Name, atoll.ErrBusy), hint)
+		return 0, api.WithHint(fmt.Errorf("%s is changing its role in mirror %q: %w", naming.Called(rec), m.Name, atoll.ErrBusy), hint)
 	}
 	number := m.VersionOf(m.Current(), rec.ID)
 	if number == 0 {
-		return 0, api.WithHint(fmt.Errorf("%s has not received its first version yet: %w", Called(rec), atoll.ErrBusy), hint)
+		return 0, api.WithHint(fmt.Errorf("%s has not received its first version yet: %w", naming.Called(rec), atoll.ErrBusy), hint)
 	}
 	return number, nil
 }
@@ -50,20 +48,20 @@ func (v *Set) MirrorVersion(ctx context.Context, rec catalog.Medium) (uint64, er
 func AtMirrorVersion[T any](ctx context.Context, v *Set, rec catalog.Medium, open func(number uint64) (T, error)) (out T, err error) {
 	for range maxMirrorRaces {
 		var number uint64
-		if number, err = v.MirrorVersion(ctx, rec); err != nil {
+		if number, err = MirrorVersion(ctx, v.cat, rec); err != nil {
 			return out, err
 		}
 		if out, err = open(number); !errors.Is(err, atoll.ErrNotExist) {
 			return out, err
 		}
 	}
-	return out, fmt.Errorf("the current version of %s is missing: %v: %w", Called(rec), err, atoll.ErrUnavailable)
+	return out, fmt.Errorf("the current version of %s is missing: %v: %w", naming.Called(rec), err, atoll.ErrUnavailable)
 }
 
-// visitMirror opens the current version of a mirrored file system or database.
-func (v *Set) visitMirror(ctx context.Context, rec catalog.Medium) (*EngineHandle, error) {
+// openMirror opens the current version of a mirrored file system or database.
+func (v *Set) openMirror(ctx context.Context, rec catalog.Medium) (*EngineHandle, error) {
 	return AtMirrorVersion(ctx, v, rec, func(number uint64) (*EngineHandle, error) {
-		return v.VisitRecord(ctx, rec, strconv.FormatUint(number, 10))
+		return v.OpenEngine(ctx, rec, strconv.FormatUint(number, 10))
 	})
 }
 
@@ -80,18 +78,18 @@ func (v *Set) FollowMirror(ctx context.Context, rec catalog.Medium) (*EngineHand
 			if v.awaitReplaced(watching, rec, number) {
 				ctx, cancel := context.WithTimeout(v.closing, CloseTimeout)
 				defer cancel()
-				_ = w.inside.close(ctx) // A version has nothing to write.
+				_ = w.slot.close(ctx) // A version has nothing to write.
 			}
 		})
-		return newEngineHandle(&w.inside, rec, rec.Name, sync.OnceFunc(func() {
+		return newEngineHandle(&w.slot, rec, rec.Name, sync.OnceFunc(func() {
 			left()
-			v.Release(w.dev)
+			w.Release()
 		}))
 	})
 }
 
 // openUnshared opens a version for one user, who may close its file system or database.
-func (v *Set) openUnshared(ctx context.Context, rec catalog.Medium, number uint64) (*openView, error) {
+func (v *Set) openUnshared(ctx context.Context, rec catalog.Medium, number uint64) (*View, error) {
 	view, err := medium.OpenView(ctx, v.MediumOptions(), rec.ID, medium.VersionSpec{Number: number})
 	if err != nil {
 		return nil, err
@@ -103,11 +101,11 @@ func (v *Set) openUnshared(ctx context.Context, rec catalog.Medium, number uint6
 	v.mu.Lock()
 	closed := v.mu.closed
 	if !closed {
-		w.refs, v.mu.viewed[w.dev] = 1, w
+		w.refs, v.mu.viewed[w] = 1, true
 	}
 	v.mu.Unlock()
 	if closed {
-		return nil, errors.Join(fmt.Errorf("open %s: %w", Called(rec), atoll.ErrClosed), v.endView(w))
+		return nil, errors.Join(fmt.Errorf("open %s: %w", naming.Called(rec), atoll.ErrClosed), v.endView(w))
 	}
 	return w, nil
 }
@@ -119,7 +117,7 @@ func (v *Set) awaitReplaced(ctx context.Context, rec catalog.Medium, number uint
 		m := v.cat.State().Mirrors[settings.Mirror.Of(rec)]
 		if m.Role != catalog.MirrorFollower || m.VersionOf(m.Current(), rec.ID) != number {
 			// The state may be older than the record that gave the number.
-			if now, err := v.MirrorVersion(ctx, rec); ctx.Err() == nil && (err != nil || now != number) {
+			if now, err := MirrorVersion(ctx, v.cat, rec); ctx.Err() == nil && (err != nil || now != number) {
 				return true
 			}
 		}
@@ -129,82 +127,4 @@ func (v *Set) awaitReplaced(ctx context.Context, rec catalog.Medium, number uint
 			return false
 		}
 	}
-}
-
-// AdmitToVersions is Admit for operations that leave the working state alone, and so are allowed in a mirror.
-func (v *Set) AdmitToVersions(o *Handle) error {
-	if Mirrored(o.Medium.Info()) {
-		return nil
-	}
-	return v.Admit(o, "")
-}
-
-// MakeMirrored closes a medium's working state to clients, and keeps all acknowledged writes. It
-// returns ErrBusy for a volume that has clients.
-func (v *Set) MakeMirrored(ctx context.Context, o *Handle, mirror string) error {
-	if Mirrored(o.Medium.Info()) {
-		return nil
-	}
-	x, err := v.Exclusive(ctx, o, ExclusiveOptions{})
-	if err != nil {
-		return err
-	}
-	if err := o.Volume.Flush(ctx); err != nil {
-		return errors.Join(err, x.Abort())
-	}
-	return x.Commit(ctx, func(m *catalog.Medium) { settings.Mirror.Set(m, mirror) })
-}
-
-// takeMirrored takes a mirrored medium. It returns nil for any other.
-func (v *Set) takeMirrored(ctx context.Context, o *Handle) (*Exclusive, error) {
-	if !Mirrored(o.Medium.Info()) {
-		return nil, nil
-	}
-	return v.Exclusive(ctx, o, ExclusiveOptions{Receiving: true, Check: func(context.Context) error {
-		return fmt.Errorf("%s has just become writable: %w", Called(o.Medium.Info()), atoll.ErrBusy)
-	}})
-}
-
-// DiscardReceived makes the working state of a mirrored medium that of a version.
-func (v *Set) DiscardReceived(ctx context.Context, o *Handle, number uint64) error {
-	x, err := v.takeMirrored(ctx, o)
-	if x == nil {
-		return err
-	}
-	defer x.release()
-	version, err := Resolve(o, medium.VersionSpec{Number: number})
-	if err == nil {
-		err = o.resetTo(ctx, number)
-	}
-	if size := version.Props[propImageSize]; err == nil && size != o.Medium.Info().Props[propImageSize] {
-		err = o.Medium.Update(ctx, func(m *catalog.Medium) { setImageSize(m, size) })
-	}
-	return err
-}
-
-// MakeWritable opens the working state of a mirrored medium to clients, as it is.
-func (v *Set) MakeWritable(ctx context.Context, o *Handle) error {
-	x, err := v.takeMirrored(ctx, o)
-	if x == nil {
-		return err
-	}
-	return x.Commit(ctx, func(m *catalog.Medium) { settings.Mirror.Set(m, "") })
-}
-
-// SnapshotProps returns the properties of the version that a medium gets for a mirror's snapshot.
-func SnapshotProps(rec catalog.Medium, snapshot string) map[string]string {
-	props := map[string]string{PropMirrorSnapshot: snapshot}
-	if size := rec.Props[propImageSize]; size != "" {
-		props[propImageSize] = size
-	}
-	return props
-}
-
-// LayoutOf returns the layout of a medium's working state.
-func (v *Set) LayoutOf(rec catalog.Medium) Layout {
-	l := Layout{Kind: rec.Kind, Size: rec.Size, Level: v.cat.State().Cluster.Level}
-	if rec.Kind == catalog.KindDB {
-		l.Keyspace = settings.Of(rec).Keyspace
-	}
-	return l
 }

@@ -42,7 +42,7 @@ func (v *Set) HandOver(ctx context.Context, rec catalog.Medium, successor atoll.
 	if err := v.leaveQuietly(ctx, o, force, func() {}); err != nil {
 		return err
 	}
-	if err := o.Volume.Checkpoint(ctx); err != nil { // This shortens the time that clients wait.
+	if err := o.volume.Checkpoint(ctx); err != nil { // This shortens the time that clients wait.
 		return err
 	}
 	err := v.leaveQuietly(ctx, o, force, func() {
@@ -63,8 +63,8 @@ func (v *Set) leaveQuietly(ctx context.Context, o *Handle, force bool, fn func()
 		if o.leave != nil {
 			o.leave()
 		}
-		open, importing := v.mu.open[o.ID] == o, o.Import() != nil
-		busy := importing || o.refs > o.users+o.guests && !force
+		open, importing := v.mu.open[o.id] == o, o.Import() != nil
+		busy := importing || o.refs > o.movable && !force
 		if open && !busy {
 			fn()
 		}
@@ -87,7 +87,7 @@ func (v *Set) leaveQuietly(ctx context.Context, o *Handle, force bool, fn func()
 
 // usedBy returns an error that says what prevents a medium's handover.
 func (v *Set) usedBy(o *Handle) error {
-	if dirs := v.mountsOf(o.ID, o.Name); len(dirs) > 0 {
+	if dirs := v.mountsOf(o.id, o.name); len(dirs) > 0 {
 		return api.WithHint(fmt.Errorf("it is mounted on %s: %w", strings.Join(dirs, ", "), atoll.ErrBusy),
 			"unmount it first, or pass --force: the mounts then pause and follow it, and one at this server becomes slower")
 	}
@@ -95,8 +95,21 @@ func (v *Set) usedBy(o *Handle) error {
 }
 
 // Follow adds n to the number of a medium's users that can follow a handover.
-func (v *Set) Follow(o *Handle, n int) {
-	v.mu.Lock()
-	o.guests += n
-	v.mu.Unlock()
+func (o *Handle) Follow(n int) {
+	o.set.mu.Lock()
+	o.movable += n
+	o.set.mu.Unlock()
+}
+
+// MountLister lists where a file system is mounted.
+type MountLister func(id atoll.MediumID, name string) (dirs []string)
+
+// SetMounts sets the function that lists the mounts which prevent a medium's handover.
+func (v *Set) SetMounts(list MountLister) { v.mounts.Store(&list) }
+
+func (v *Set) mountsOf(id atoll.MediumID, name string) []string {
+	if list := v.mounts.Load(); list != nil {
+		return (*list)(id, name)
+	}
+	return nil
 }

@@ -22,7 +22,7 @@ import (
 
 const (
 	propBase   = "import-base" // This property marks the hidden version.
-	propImport = "import"      // This property marks the version that an import ends with.
+	PropImport = "import"      // This property marks the version that an import ends with.
 )
 
 // PropTemporary is the property of versions that a client makes for itself, to
@@ -41,9 +41,9 @@ func (x *Exclusive) writeNote(ctx context.Context) error {
 	if !x.opts.Rollback && !x.opts.Remote {
 		return nil
 	}
-	x.note.ID = x.ID
+	x.note.ID = x.id
 	if x.opts.Rollback {
-		base, err := x.o.Volume.Backup(ctx, volume.BackupOptions{Flags: medium.FlagInternal, Props: map[string]string{propBase: x.ID}})
+		base, err := x.o.volume.Backup(ctx, volume.BackupOptions{Flags: medium.FlagInternal, Props: map[string]string{propBase: x.id}})
 		if err != nil {
 			return err
 		}
@@ -53,7 +53,7 @@ func (x *Exclusive) writeNote(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return x.o.Medium.Update(ctx, func(m *catalog.Medium) { settings.Staging.Set(m, string(text)) })
+	return x.o.medium.Update(ctx, func(m *catalog.Medium) { settings.Staging.Set(m, string(text)) })
 }
 
 // rollBack restores the hidden version unless the import was committed, and removes it and the note.
@@ -64,18 +64,18 @@ func (note stagingNote) rollBack(ctx context.Context, o *Handle) error {
 		if v.Flags&medium.FlagDeleting == 0 && v.Number == note.Base {
 			base = v.Number
 		}
-		committed = committed || note.ID != "" && v.Props[propImport] == note.ID
+		committed = committed || note.ID != "" && v.Props[PropImport] == note.ID
 	}
 	if base != 0 && !committed {
-		if err := o.Volume.Restore(ctx, base); err != nil {
+		if err := o.volume.Restore(ctx, base); err != nil {
 			return err
 		}
 	}
-	if err := o.Medium.Update(ctx, func(m *catalog.Medium) { settings.Staging.Set(m, "") }); err != nil {
+	if err := o.medium.Update(ctx, func(m *catalog.Medium) { settings.Staging.Set(m, "") }); err != nil {
 		return err
 	}
 	if base != 0 {
-		return o.Volume.DeleteVersion(ctx, base)
+		return o.volume.DeleteVersion(ctx, base)
 	}
 	return nil
 }
@@ -87,7 +87,7 @@ const keepTemporary = 24 * time.Hour
 // tidyImports undoes what a crash left of imports, before anyone uses the volume,
 // and removes versions that clients forgot.
 func tidyImports(ctx context.Context, o *Handle) error {
-	if text := settings.Staging.Of(o.Medium.Info()); text != "" {
+	if text := settings.Staging.Of(o.medium.Info()); text != "" {
 		var note stagingNote
 		if err := json.Unmarshal([]byte(text), &note); err != nil {
 			return fmt.Errorf("import record: %w: %w", err, atoll.ErrCorrupt)
@@ -99,7 +99,7 @@ func tidyImports(ctx context.Context, o *Handle) error {
 	for _, v := range o.State().Versions {
 		old := v.Props[PropTemporary] != "" && time.Since(v.Time) > keepTemporary
 		if (v.Props[propBase] != "" || old) && v.Flags&medium.FlagDeleting == 0 {
-			if err := o.Volume.DeleteVersion(ctx, v.Number); err != nil {
+			if err := o.volume.DeleteVersion(ctx, v.Number); err != nil {
 				return fmt.Errorf("remove hidden version %d: %w", v.Number, err)
 			}
 		}

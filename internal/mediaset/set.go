@@ -8,18 +8,20 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/crypt"
-	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/medium/volume"
 	"github.com/atollstore/atoll/internal/qos"
 	"github.com/atollstore/atoll/internal/stream"
 )
@@ -35,6 +37,11 @@ type Options struct {
 	// Stopping is closed when the server begins to stop.
 	Stopping <-chan struct{}
 
+	NewQuota  func(*Handle) Quota
+	NewExport func(*Handle) Export
+	Observer  Observer
+	Pool      *volume.Pool // Pool coordinates the reclaiming of space.
+
 	Keys   *crypt.Keyring // Keys is nil without a cluster key.
 	Memory *budget.Pool
 	Demo   bool // Demo makes repairs start sooner.
@@ -49,61 +56,135 @@ type Options struct {
 // recordTimeout bounds recording a defect.
 const recordTimeout = 2 * time.Second
 
-// PrimaryOf returns the other server that has a medium open. It returns nil if this server is the
-// primary, or if no live server is.
-func (v *Set) PrimaryOf(ctx context.Context, id atoll.MediumID) (*catalog.Process, error) {
-	if v.Owns(id) {
-		return nil, nil
+// Set opens volumes on demand, shares them among users, and closes idle
+// ones. Gateways reach it through route.Router.
+type Set struct {
+	opts          Options
+	cat           *catalog.Catalog
+	nodes         *stream.Nodes
+	session       func() *catalog.Session
+	note          func(context.Context, catalog.Event)
+	stopping      <-chan struct{}
+	log           *slog.Logger
+	volumeMetrics *volume.Metrics
+
+	mounts atomic.Pointer[MountLister]
+
+	cache *volume.Cache
+	// databases and files are the memory that all databases and all file systems share.
+	databases *db.Memory
+	files     *fs.Memory
+	sweep     time.Duration // sweep is the time between attempts to complete short replicas.
+	wg        sync.WaitGroup
+
+	opening context.Context // opening ends when the set closes.
+	closing context.Context // closing ends StopTimeout later.
+	noOpen  context.CancelFunc
+	noClose context.CancelFunc
+
+	mu struct {
+		sync.Mutex
+		session    *catalog.Session
+		turned     chan struct{} // turned is closed when another session is set.
+		open       map[atoll.MediumID]*Handle
+		ending     map[atoll.MediumID]*Handle // These media are being closed.
+		delays     map[chan struct{}]atoll.MediumID
+		views      map[viewKey]*View
+		viewed     map[*View]bool                       // viewed has all open views, also those that are not shared.
+		forced     map[atoll.MediumID]bool              // An operator has forced the recovery of these media.
+		unrecorded map[catalog.DefectKey]catalog.Defect // The catalog does not have these defects yet.
+		closed     bool
+		wanted     []func() // OnWanted registers these callbacks.
 	}
-	v.awaitLeft(ctx, id)
-	h, err := v.cat.Head(ctx, id)
-	if err != nil {
-		return nil, err
-	}
-	p, alive := v.cat.State().Processes[h.Process]
-	if !alive || p.ID == v.session().ID() || p.API == "" {
-		return nil, nil
-	}
-	return &p, nil
+
+	failures failureLog
 }
 
-// SetNBD names the NBD server whose clients are counted, and disconnected when their
-// volume is lost.
-func (v *Set) SetNBD(gateway *nbd.Server) { v.gateway.Store(gateway) }
-
-// NBDConnections lists the clients of the NBD server.
-func (v *Set) NBDConnections() []nbd.ConnInfo {
-	if gateway := v.gateway.Load(); gateway != nil {
-		return gateway.Connections()
+// New returns an empty set, and registers its metrics.
+func New(o Options) *Set {
+	v := &Set{opts: o, cache: volume.CacheFrom(o.Memory), databases: db.MemoryFrom(o.Memory), sweep: 10 * time.Second}
+	v.cat, v.nodes, v.session, v.note, v.stopping, v.log = o.Catalog, o.Nodes, o.Session, o.Note, o.Stopping, o.Log
+	v.volumeMetrics = volume.NewMetrics(o.Registry)
+	v.files = fs.MemoryFrom(o.Memory)
+	if o.Demo {
+		v.sweep = time.Second
 	}
-	return nil
+	v.opening, v.noOpen = context.WithCancel(context.Background())
+	v.closing, v.noClose = context.WithCancel(context.Background())
+	v.mu.session, v.mu.turned = o.Session(), make(chan struct{})
+	v.mu.open = map[atoll.MediumID]*Handle{}
+	v.mu.ending = map[atoll.MediumID]*Handle{}
+	v.mu.delays = map[chan struct{}]atoll.MediumID{}
+	v.mu.views = map[viewKey]*View{}
+	v.mu.viewed = map[*View]bool{}
+	volume.RegisterCache(o.Registry, v.cache)
+	return v
 }
 
-// DropClients disconnects the NBD clients of a device.
-func (v *Set) DropClients(dev nbd.Device) {
-	if gateway := v.gateway.Load(); gateway != nil {
-		gateway.Drop(dev)
-	}
-}
-
-// MountLister lists where a file system is mounted.
-type MountLister func(id atoll.MediumID, name string) (dirs []string)
-
-// SetMounts sets the function that lists the mounts which prevent a medium's handover.
-func (v *Set) SetMounts(list MountLister) { v.mounts.Store(&list) }
-
-func (v *Set) mountsOf(id atoll.MediumID, name string) []string {
-	if list := v.mounts.Load(); list != nil {
-		return (*list)(id, name)
-	}
-	return nil
-}
-
-// InUse reports whether a medium has users other than an import.
-func (v *Set) InUse(o *Handle) bool {
+// MediumOptions returns the options for opening a medium under the current session.
+func (v *Set) MediumOptions() medium.Options {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return o.refs > 0 && o.Import() == nil
+	return medium.Options{Catalog: v.cat, Nodes: v.nodes, Session: v.mu.session, Next: v.nextSession, Log: v.log,
+		Metrics: v.opts.MediumMetrics, Streams: v.opts.StreamMetrics, Sweep: v.sweep, Keys: v.opts.Keys}
+}
+
+// VolumeOptions returns the options that a medium's working state and its versions have in common.
+func (v *Set) VolumeOptions(id atoll.MediumID) volume.Options {
+	return volume.Options{Cache: v.cache, Memory: v.opts.Memory, Log: v.log.With("medium", id), Metrics: v.volumeMetrics}
+}
+
+// SetSession switches open media, and those that are opened later, to another session.
+func (v *Set) SetSession(sess *catalog.Session) {
+	v.mu.Lock()
+	v.mu.session = sess
+	close(v.mu.turned)
+	v.mu.turned = make(chan struct{})
+	v.mu.Unlock()
+}
+
+// nextSession waits for the session that follows a lost one.
+func (v *Set) nextSession(ctx context.Context, lost *catalog.Session) (*catalog.Session, error) {
+	for {
+		v.mu.Lock()
+		sess, turned := v.mu.session, v.mu.turned
+		v.mu.Unlock()
+		if sess != lost && !sess.Ended() {
+			return sess, nil
+		}
+		select {
+		case <-turned:
+		case <-ctx.Done():
+			return nil, fmt.Errorf("wait for another session: %w", atoll.ErrTimeout)
+		}
+	}
+}
+
+// Has reports whether a volume is open here, or being opened.
+func (v *Set) Has(id atoll.MediumID) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.mu.open[id] != nil
+}
+
+// Lookup returns a medium that is open here, or nil. It takes no reference, so the medium may close at any time.
+func (v *Set) Lookup(id atoll.MediumID) *Handle {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if o := v.mu.open[id]; o != nil && o.Usable() {
+		return o
+	}
+	return nil
+}
+
+// IsPrimary reports whether a medium is open here. One that only waits for another primary's end is not.
+func (v *Set) IsPrimary(id atoll.MediumID) bool { return v.Lookup(id) != nil }
+
+// Handles returns the media that are open or being opened.
+func (v *Set) Handles() []*Handle {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return slices.Collect(maps.Values(v.mu.open))
 }
 
 // Closing returns the media that are being closed.
@@ -116,117 +197,9 @@ func (v *Set) Closing() []*Handle {
 // OnClose calls fn when the set begins to close, unless stop is called first.
 func (v *Set) OnClose(fn func()) (stop func() bool) { return context.AfterFunc(v.opening, fn) }
 
-// SetClosedGarbage records how many bytes the cluster's closed media could free. Only the leader
-// counts them; other servers say 0.
-func (v *Set) SetClosedGarbage(bytes int64) { v.space.closed.Store(bytes) }
-
 // NewID returns a random ID for something that lives for a while, such as an import.
 func NewID() string {
 	var b [8]byte
 	rand.Read(b[:])
 	return hex.EncodeToString(b[:])
-}
-
-// GoneName adds the state and the ID to the name of a deleted or trashed medium, because another
-// medium may have that name now.
-func GoneName(m catalog.Medium) catalog.Medium {
-	if m.State == catalog.MediumLive || strings.HasSuffix(m.Name, m.ID.String()+")") {
-		return m
-	}
-	what := "deleted"
-	if m.State == catalog.MediumTrashed {
-		what = "in the trash"
-	}
-	m.Name = fmt.Sprintf("%s (%s, %v)", m.Name, what, m.ID)
-	return m
-}
-
-// AllMedia lists the volumes that can be opened: live ones, then those in the trash and deleted ones
-// that clones need, both named by GoneName.
-func (v *Set) AllMedia(ctx context.Context) ([]catalog.Medium, error) {
-	var out []catalog.Medium
-	err := v.EachOf(ctx, "", func(m catalog.Medium) { out = append(out, m) })
-	if err != nil {
-		return nil, err
-	}
-	trash, err := v.cat.Trashed(ctx, 0, 0)
-	if err != nil {
-		return nil, err
-	}
-	for _, m := range trash {
-		out = append(out, GoneName(m))
-	}
-	for after := atoll.MediumID(0); ; {
-		gone, err := v.cat.Deleting(ctx, after, 100)
-		if err != nil {
-			return nil, err
-		}
-		for _, m := range gone {
-			if after = m.ID; m.State == catalog.MediumDetached {
-				out = append(out, GoneName(m))
-			}
-		}
-		if len(gone) < 100 {
-			return out, nil
-		}
-	}
-}
-
-// Visiting opens a medium that has no users for fn, and closes it again. The
-// context of fn ends when the server stops, when someone wants the medium closed
-// or after limit.
-func (v *Set) Visiting(ctx context.Context, rec catalog.Medium, limit time.Duration, fn func(context.Context, *Handle) error) error {
-	o, err := v.Acquire(ctx, rec)
-	if err != nil {
-		return err
-	}
-	ctx, leave := context.WithTimeout(ctx, limit)
-	v.mu.Lock()
-	o.leave = leave
-	v.mu.Unlock()
-	err = fn(ctx, o)
-	leave()
-	v.mu.Lock()
-	o.leave = nil
-	v.mu.Unlock()
-	v.Put(o)
-	v.CloseIdle(o, 0)
-	return err
-}
-
-// Poll waits until ok returns true, ctx ends, or the medium is lost.
-func Poll(ctx context.Context, o *Handle, ok func() bool) error {
-	t := time.NewTicker(50 * time.Millisecond)
-	defer t.Stop()
-	for !ok() {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-o.Medium.Lost():
-			return fmt.Errorf("volume %q: %w", o.Name, atoll.ErrFenced)
-		case <-t.C:
-		}
-	}
-	return nil
-}
-
-// CountClients counts the NBD clients of a volume's working state here.
-func (v *Set) CountClients(ctx context.Context, name string) int {
-	gateway := v.gateway.Load()
-	if gateway == nil {
-		return 0
-	}
-	ctx, cancel := context.WithTimeout(ctx, atoll.RequestTimeout)
-	defer cancel()
-	return gateway.Clients(ctx, name)
-}
-
-// Resolve finds a version that users see. It returns ErrNotExist with a hint if there is none.
-func Resolve(o *Handle, spec medium.VersionSpec) (medium.Version, error) {
-	st := o.State()
-	v, err := st.Resolve(spec)
-	if err != nil {
-		return v, api.WithHint(fmt.Errorf("volume %q: %w", o.Name, err), fmt.Sprintf("%q lists what exists", "atoll versions "+o.Name))
-	}
-	return v, nil
 }

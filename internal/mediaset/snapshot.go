@@ -3,10 +3,15 @@ package mediaset
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 // A file system or database is stored in a volume, and its versions are the volume's. The functions
@@ -16,14 +21,14 @@ import (
 // runs at that point.
 func BackUp(ctx context.Context, open []*Handle, opts []volume.BackupOptions, hold func(context.Context) error) (made []medium.Version, err error) {
 	for _, o := range open {
-		o.AwaitReplay(ctx)
+		o.export.AwaitReplay(ctx)
 	}
 	vols := make([]*volume.Volume, len(open))
 	for i, o := range open {
-		vols[i] = o.Volume
+		vols[i] = o.volume
 	}
 	order := slices.Clone(open) // All callers lock media in the order of their IDs.
-	slices.SortFunc(order, func(a, b *Handle) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(order, func(a, b *Handle) int { return cmp.Compare(a.id, b.id) })
 	err = freeze(ctx, order, func(ctx context.Context) (err error) {
 		made, err = volume.GroupWith(ctx, vols, opts, hold)
 		return err
@@ -36,11 +41,11 @@ func freeze(ctx context.Context, open []*Handle, fn func(context.Context) error)
 	if len(open) == 0 {
 		return fn(ctx)
 	}
-	i := &open[0].Slot
+	i := &open[0].slot
 	i.mu.RLock() // The lock keeps the engine from being replaced.
 	defer i.mu.RUnlock()
 	if i.importer() != nil {
-		return errImporting(open[0].Medium.Info().Kind)
+		return errImporting(open[0].medium.Info())
 	}
 	next := func(ctx context.Context) error { return freeze(ctx, open[1:], fn) }
 	if i.engine == nil {
@@ -60,5 +65,48 @@ func (o *Handle) Backup(ctx context.Context, opts volume.BackupOptions) (medium.
 
 // Restore makes a version the medium's present state.
 func (o *Handle) Restore(ctx context.Context, number uint64) error {
-	return o.restartEngine(ctx, restart{meanwhile: func(ctx context.Context) error { return o.Volume.Restore(ctx, number) }})
+	return o.restartEngine(ctx, restart{meanwhile: func(ctx context.Context) error { return o.volume.Restore(ctx, number) }})
+}
+
+// State is what an open volume's versions are.
+func (o *Handle) State() medium.State { return o.volume.State() }
+
+// Resolve finds a version that users see. It returns ErrNotExist with a hint if there is none.
+func Resolve(o *Handle, spec medium.VersionSpec) (medium.Version, error) {
+	st := o.State()
+	v, err := st.Resolve(spec)
+	if err != nil {
+		return v, api.WithHint(fmt.Errorf("volume %q: %w", o.name, err), fmt.Sprintf("%q lists what exists", "atoll versions "+o.name))
+	}
+	return v, nil
+}
+
+// Summary returns what a listing shows of the medium. It also works after the volume is closed.
+func (o *Handle) Summary() catalog.Summary {
+	st := o.State()
+	s := catalog.Summary{Mapped: o.volume.Stats().MappedBlocks * atoll.BlockSize, Release: st.Release}
+	if last, err := st.Resolve(medium.VersionSpec{Last: true}); err == nil {
+		s.Last = last.Number
+	}
+	s.Versions = len(naming.Visible(st))
+	return s
+}
+
+// DeleteProtected deletes a version whether it is protected or not.
+func (o *Handle) DeleteProtected(ctx context.Context, number uint64) error {
+	if err := o.volume.Settled(ctx); err != nil {
+		return err
+	}
+	if st := o.State(); st.Find(number) != nil && st.Find(number).Flags&medium.FlagProtected != 0 {
+		err := o.medium.Edit(ctx, func(st *medium.State) error {
+			if version := st.Find(number); version != nil {
+				version.Flags &^= medium.FlagProtected
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return o.volume.DeleteVersion(ctx, number)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/retry"
 )
 
@@ -26,24 +27,25 @@ var ErrSwapUnknown = errors.New("the catalog has not confirmed the swap")
 // Follow. It waits for scripts and other users as HandOver does, and then returns ErrBusy. After
 // ErrMoved the caller may open new handles and retry. ctx can cancel the swap until it closes the
 // media. Nothing has changed after any error but ErrSwapUnknown.
-func (v *Set) SwapNames(ctx context.Context, a, b *EngineHandle) error {
+func (s *EngineHandle) SwapNames(ctx context.Context, other *EngineHandle) error {
+	a, b := s, other
 	if a.Open == nil || b.Open == nil || a.Open == b.Open {
 		return fmt.Errorf("swap %q and %q: want two working states: %w", a.Rec.Name, b.Rec.Name, atoll.ErrInvalid)
 	}
-	pair := [2]*Handle{a.Open, b.Open}
+	v, pair := a.Open.set, [2]*Handle{a.Open, b.Open}
 	if err := v.whenOnlyFollowed(ctx, a, b, func() {}); err != nil {
 		return err
 	}
 	// The checkpoints shorten the time that clients wait. Closing reports their errors.
-	_ = both(pair, func(o *Handle) error { return o.Volume.Checkpoint(ctx) })
+	_ = both(pair, func(o *Handle) error { return o.volume.Checkpoint(ctx) })
 
 	self := v.session().ID()
 	var next [2]*Handle // These handles are loaded when the old ones have ended.
 	err := v.whenOnlyFollowed(ctx, a, b, func() {
-		for i, stay := range []*EngineHandle{a, b} {
-			stay.Open.successor = self
-			v.remove(stay.Open)
-			next[i] = v.startLoading(stay.Rec)
+		for i, h := range []*EngineHandle{a, b} {
+			h.Open.successor = self
+			v.remove(h.Open)
+			next[i] = v.startLoading(h.Rec)
 			next[i].refs, next[i].swapped = 1, true
 		}
 	})
@@ -69,7 +71,7 @@ func (v *Set) SwapNames(ctx context.Context, a, b *EngineHandle) error {
 }
 
 func (s *EngineHandle) closed() catalog.Closed {
-	return catalog.Closed{ID: s.Rec.ID, Name: s.Rec.Name, Epoch: s.Open.Medium.Epoch()}
+	return catalog.Closed{ID: s.Rec.ID, Name: s.Rec.Name, Epoch: s.Open.medium.Epoch()}
 }
 
 // both runs fn for two media concurrently, and returns the first error.
@@ -121,11 +123,11 @@ func (v *Set) checkOnlyFollowed(pair [2]*Handle) (err error) {
 		if o.leave != nil {
 			o.leave()
 		}
-		if v.mu.open[o.ID] != o {
-			return moved{fmt.Errorf("%q is being closed: %w", o.Name, atoll.ErrBusy)}
+		if v.mu.open[o.id] != o {
+			return moved{fmt.Errorf("%q is being closed: %w", o.name, atoll.ErrBusy)}
 		}
-		if o.Import() != nil || o.refs > o.users+o.guests {
-			err = ErrInUse(o.Name)
+		if o.Import() != nil || o.refs > o.movable {
+			err = ErrInUse(o.name)
 		}
 	}
 	return err
@@ -139,16 +141,16 @@ func ErrInUse(name string) error {
 // applyQuotas tells a database whether its quotas are used up, before clients get it. Otherwise they
 // could swap it over and over, and write before each first tally.
 func (v *Set) applyQuotas(ctx context.Context, o *Handle) {
-	if _, err := v.Recount(ctx, o, o.Medium.Info()); err != nil {
-		v.log.Debug("quotas not applied after a swap", "medium", o.ID, "err", err)
+	if _, err := o.quota.Recount(ctx, o.medium.Info()); err != nil {
+		v.log.Debug("quotas not applied after a swap", "medium", o.id, "err", err)
 	}
-	o.tellDatabase()
+	o.quota.NotifyEngine()
 }
 
 // logName waits until a medium is open again, and releases it. It writes to the log, which then
 // repeats the record: a catalog that is restored from an old backup gets the name from there.
 func (v *Set) logName(ctx context.Context, o *Handle) error {
-	defer v.Put(o)
+	defer o.Release()
 	if <-o.ready; o.err != nil { // OpenTimeout bounds the wait.
 		return o.err
 	}
@@ -159,13 +161,13 @@ func (v *Set) logName(ctx context.Context, o *Handle) error {
 
 // LeaveIfRenamed releases a new handle, and returns ErrRenamed, if its medium has lost the
 // name by which it was found. A later swap ends the handle.
-func (v *Set) LeaveIfRenamed(ctx context.Context, s *EngineHandle) error {
-	if s.Open == nil || s.Open.Medium.Info().Name == s.Rec.Name {
+func (s *EngineHandle) LeaveIfRenamed(ctx context.Context) error {
+	if s.Open == nil || s.Open.medium.Info().Name == s.Rec.Name {
 		return nil
 	}
-	now, err := v.cat.Medium(ctx, s.Rec.ID) // A plain rename may have overtaken the opening.
+	now, err := s.Open.set.cat.Medium(ctx, s.Rec.ID) // A plain rename may have overtaken the opening.
 	if err == nil && now.Name != s.Rec.Name {
-		err = fmt.Errorf("open %s: %w", Called(s.Rec), ErrRenamed)
+		err = fmt.Errorf("open %s: %w", naming.Called(s.Rec), ErrRenamed)
 	}
 	if err != nil {
 		s.Leave()

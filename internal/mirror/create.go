@@ -15,8 +15,10 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
@@ -98,7 +100,7 @@ func checkNew(m catalog.Mirror, media []string) error {
 // freeNames returns the names of a new mirror's media here, and refuses any name that is taken.
 func (g *Manager) freeNames(ctx context.Context, r *atollv1.CreateMirrorRequest) ([]string, error) {
 	if _, err := g.cat.Mirror(ctx, r.Name); err == nil {
-		return nil, mediaset.Taken("create mirror", r.Name, atoll.ErrExist)
+		return nil, naming.Taken("create mirror", r.Name, atoll.ErrExist)
 	}
 	names := slices.Clone(r.Media)
 	for i := range names {
@@ -147,7 +149,7 @@ func (g *Manager) createFollower(ctx context.Context, m catalog.Mirror, names []
 	recs := make([]catalog.Medium, len(names))
 	for i, x := range media {
 		l := layoutOf(x.Layout)
-		if err := errors.Join(g.media.CheckLayout(l), catalog.CheckUserName(x.Owner), g.opts.Control.CheckReserved(ctx, names[i], x.Owner)); err != nil {
+		if err := errors.Join(ingest.CheckLayout(g.cat, l), catalog.CheckUserName(x.Owner), g.opts.Control.CheckReserved(ctx, names[i], x.Owner)); err != nil {
 			return m, fmt.Errorf("mirror %q: %w", names[i], err)
 		}
 		recs[i] = catalog.Medium{ID: g.cat.NextMediumID(), Name: names[i], Kind: l.Kind, Size: l.Size, Owner: x.Owner}
@@ -167,7 +169,7 @@ func (g *Manager) createFollower(ctx context.Context, m catalog.Mirror, names []
 	created := 0
 	for ; created < len(recs); created++ {
 		if _, err = medium.Create(ctx, g.media.MediumOptions(), recs[created]); err != nil {
-			err = mediaset.Taken("mirror", recs[created].Name, err)
+			err = naming.Taken("mirror", recs[created].Name, err)
 			break
 		}
 	}
@@ -190,13 +192,13 @@ func validID(id string) bool {
 	return id != "" && len(id) <= 64 && strings.Trim(id, "0123456789abcdef-") == ""
 }
 
-func layoutOf(l *atollv1.MirrorLayout) mediaset.Layout {
-	return mediaset.Layout{
+func layoutOf(l *atollv1.MirrorLayout) ingest.Layout {
+	return ingest.Layout{
 		Kind: catalog.MediumKind(l.GetKind()), Size: l.GetSizeBytes(), Level: int(l.GetLevel()), Keyspace: settings.Keyspace(l.GetKeyspace()), ImageSize: l.GetImageSize(),
 	}
 }
 
-func layoutMessage(l mediaset.Layout) *atollv1.MirrorLayout {
+func layoutMessage(l ingest.Layout) *atollv1.MirrorLayout {
 	return &atollv1.MirrorLayout{Kind: string(l.Kind), SizeBytes: l.Size, Level: int32(l.Level), Keyspace: string(l.Keyspace), ImageSize: l.ImageSize}
 }
 
@@ -211,7 +213,7 @@ func (g *Manager) ShareMirror(ctx context.Context, r *atollv1.ShareMirrorRequest
 	}
 	out := &atollv1.ShareMirrorResponse{Id: m.ID}
 	for _, name := range r.Media {
-		rec, err := g.media.FindAny(ctx, name)
+		rec, err := naming.Find(ctx, g.cat, name)
 		if err == nil {
 			err = mediaset.RefuseReceiving(rec)
 		}
@@ -226,7 +228,7 @@ func (g *Manager) ShareMirror(ctx context.Context, r *atollv1.ShareMirrorRequest
 		}
 		m.Media = append(m.Media, rec.ID)
 		out.Media = append(out.Media, &atollv1.MirrorMedium{
-			Layout: layoutMessage(g.media.LayoutOf(rec)), Owner: rec.Owner, Description: s.Description, Cache: s.Cache, Properties: s.Properties,
+			Layout: layoutMessage(ingest.LayoutOf(g.cat, rec)), Owner: rec.Owner, Description: s.Description, Cache: s.Cache, Properties: s.Properties,
 			Encrypted: s.Encrypted, Settings: string(encoded),
 		})
 	}

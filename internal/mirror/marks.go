@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 )
@@ -40,10 +41,10 @@ func editOverwritten(ctx context.Context, o *mediaset.Handle, want func(medium.V
 	if !slices.ContainsFunc(o.State().Versions, wrong) {
 		return nil
 	}
-	if err := o.Volume.Settled(ctx); err != nil {
+	if err := o.Volume().Settled(ctx); err != nil {
 		return err
 	}
-	return o.Medium.Edit(ctx, func(st *medium.State) error {
+	return o.Medium().Edit(ctx, func(st *medium.State) error {
 		for i := range st.Versions {
 			if v := &st.Versions[i]; wrong(*v) {
 				props := map[string]string{}
@@ -77,7 +78,7 @@ func (g *Manager) discardReceived(ctx context.Context, m catalog.Mirror, o *medi
 	if number == 0 {
 		return nil
 	}
-	if err := g.media.DiscardReceived(ctx, o, number); err != nil {
+	if err := ingest.DiscardReceived(ctx, o, number); err != nil {
 		return err
 	}
 	return editOverwritten(ctx, o, func(medium.Version) bool { return false })
@@ -93,8 +94,8 @@ func forgotten(m catalog.Mirror, current uint64, v medium.Version) bool {
 // keepForgotten shows forgotten versions to users, as a resync does.
 func keepForgotten(ctx context.Context, m catalog.Mirror, o *mediaset.Handle) error {
 	for _, v := range o.State().Versions {
-		if forgotten(m, m.VersionOf(m.Current(), o.ID), v) {
-			if err := reveal(ctx, o, v.Number, keptName(v.Time, v.Props[mediaset.PropMirrorSnapshot])); err != nil {
+		if forgotten(m, m.VersionOf(m.Current(), o.ID()), v) {
+			if err := reveal(ctx, o, v.Number, keptName(v.Time, v.Props[ingest.PropMirrorSnapshot])); err != nil {
 				return err
 			}
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/medium"
 )
 
@@ -227,7 +227,7 @@ func TestBadRemotes(t *testing.T) {
 // in binary protobuf behind its length.
 func TestPagesGolden(t *testing.T) {
 	version := image{data: bytes.Repeat([]byte("page"), page), changes: []*atollv1.Extent{{Length: page, Zero: true}, {Offset: 2 * page, Length: page}}}
-	layout := mediaset.Layout{Kind: catalog.KindDB, Size: 4 * page, Level: 5, Keyspace: "typed", ImageSize: "16000"}
+	layout := ingest.Layout{Kind: catalog.KindDB, Size: 4 * page, Level: 5, Keyspace: "typed", ImageSize: "16000"}
 	var sent bytes.Buffer
 	send := func(m *atollv1.GetMirrorPagesResponse) error {
 		_, err := protodelim.MarshalTo(&sent, m)

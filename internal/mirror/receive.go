@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/volume"
@@ -50,7 +51,7 @@ func (g *Manager) receive(ctx context.Context, m catalog.Mirror, index int, o *m
 	defer p.close()
 
 	// An earlier primary must not record progress after this one has discarded its pages (MR6).
-	at, err := g.changeProgress(ctx, m, index, o.Medium.Epoch(), func(*catalog.MirrorProgress) {})
+	at, err := g.changeProgress(ctx, m, index, o.Medium().Epoch(), func(*catalog.MirrorProgress) {})
 	if err != nil {
 		return err
 	}
@@ -59,14 +60,14 @@ func (g *Manager) receive(ctx context.Context, m catalog.Mirror, index int, o *m
 		return err
 	}
 	defer in.close()
-	base := m.VersionOf(m.Snapshot(pending.Base), o.ID)
+	base := m.VersionOf(m.Snapshot(pending.Base), o.ID())
 	if base == 0 && pending.Base != "" {
 		return fmt.Errorf("mirror %q no longer has snapshot %s: %w", m.Name, pending.Base, atoll.ErrConflict)
 	}
 	if err := markOverwritten(ctx, o, base); err != nil {
 		return err
 	}
-	w, err := g.media.WritePages(ctx, o.Medium.Info(), in.layout, mediaset.WriteOptions{Base: base, Resume: at.Offset > 0})
+	w, err := ingest.WritePages(ctx, g.media, o.Medium().Info(), in.layout, ingest.WriteOptions{Base: base, Resume: at.Offset > 0})
 	if err != nil {
 		return err
 	}
@@ -83,7 +84,7 @@ func (g *Manager) receive(ctx context.Context, m catalog.Mirror, index int, o *m
 	if err != nil || saved != nil || !done {
 		return firstError(err, saved)
 	}
-	_, err = w.Commit(ctx, volume.BackupOptions{Memo: memo(m), Protected: true, Flags: medium.FlagInternal, Props: map[string]string{mediaset.PropMirrorSnapshot: pending.ID}})
+	_, err = w.Commit(ctx, volume.BackupOptions{Memo: memo(m), Protected: true, Flags: medium.FlagInternal, Props: map[string]string{ingest.PropMirrorSnapshot: pending.ID}})
 	return err
 }
 
@@ -143,7 +144,7 @@ type pageStream struct {
 	peer   *peer
 	stream *connect.ServerStreamForClient[atollv1.GetMirrorPagesResponse]
 	cancel context.CancelFunc
-	layout mediaset.Layout
+	layout ingest.Layout
 }
 
 // openPages starts a stream and reads its layout.
@@ -194,7 +195,7 @@ func (in *pageStream) close() {
 }
 
 // copyTo writes the stream's pages for receiveTime at most, and advances at past those that are written.
-func (in *pageStream) copyTo(ctx context.Context, w *mediaset.PageWriter, at *catalog.MirrorProgress) (done bool, err error) {
+func (in *pageStream) copyTo(ctx context.Context, w *ingest.PageWriter, at *catalog.MirrorProgress) (done bool, err error) {
 	for begun := time.Now(); time.Since(begun) < receiveTime; {
 		batch, err := in.next()
 		var end int64

@@ -15,8 +15,10 @@ import (
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/qos"
 )
 
@@ -110,7 +112,7 @@ func (g *Manager) ExchangeMirror(ctx context.Context, r *atollv1.ExchangeMirrorR
 // makeSnapshot makes a source's pending snapshot: a version of each medium, at one moment.
 func (g *Manager) makeSnapshot(ctx context.Context, m catalog.Mirror) (catalog.Mirror, error) {
 	id := m.Pending.ID
-	q := &atollv1.CreateVersionRequest{Memo: memo(m), Protected: true, Properties: map[string]string{mediaset.PropMirrorSnapshot: id}}
+	q := &atollv1.CreateVersionRequest{Memo: memo(m), Protected: true, Properties: map[string]string{ingest.PropMirrorSnapshot: id}}
 	for i := range m.Media {
 		rec, err := g.member(ctx, m, i)
 		if err != nil {
@@ -153,7 +155,7 @@ func requirePending(m catalog.Mirror, id string) error {
 }
 
 // readPages opens a medium's version of a snapshot, to compare it with that of base, which may be empty.
-func (g *Manager) readPages(ctx context.Context, m catalog.Mirror, index int, snapshot, base string) (*mediaset.PageReader, error) {
+func (g *Manager) readPages(ctx context.Context, m catalog.Mirror, index int, snapshot, base string) (*ingest.PageReader, error) {
 	rec, err := g.member(ctx, m, index)
 	if err != nil {
 		return nil, err
@@ -162,8 +164,8 @@ func (g *Manager) readPages(ctx context.Context, m catalog.Mirror, index int, sn
 	if number == 0 || baseNumber == 0 && base != "" {
 		return nil, fmt.Errorf("mirror %q no longer has snapshot %.40q or its base: %w", m.Name, snapshot, atoll.ErrConflict)
 	}
-	r, err := g.media.ReadPages(ctx, rec.ID, medium.VersionSpec{Number: number}, baseNumber)
-	return r, mediaset.Named(err, rec)
+	r, err := ingest.ReadPages(ctx, g.media, rec.ID, medium.VersionSpec{Number: number}, baseNumber)
+	return r, naming.Named(err, rec)
 }
 
 // GetMirrorPages implements api.Mirrors.

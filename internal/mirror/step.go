@@ -15,9 +15,11 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/route"
 )
 
@@ -43,7 +45,7 @@ func (h held) number(snapshot string) uint64 {
 
 func heldBy(o *mediaset.Handle) (out held) {
 	for _, v := range o.State().Versions {
-		if id := v.Props[mediaset.PropMirrorSnapshot]; id != "" && v.Flags&medium.FlagDeleting == 0 {
+		if id := v.Props[ingest.PropMirrorSnapshot]; id != "" && v.Flags&medium.FlagDeleting == 0 {
 			out = append(out, &atollv1.MirrorVersion{Snapshot: id, Number: v.Number, Time: timestamppb.New(v.Time)})
 		}
 	}
@@ -109,12 +111,12 @@ func (g *Manager) StepMirror(ctx context.Context, r *atollv1.StepMirrorRequest) 
 	if err != nil {
 		return nil, err
 	}
-	defer g.media.Put(o)
+	defer o.Release()
 	if err := g.stepHere(ctx, o, r); err != nil {
-		return nil, mediaset.Named(err, rec)
+		return nil, naming.Named(err, rec)
 	}
 	// Other servers must be able to read the versions.
-	return &atollv1.StepMirrorResponse{Versions: heldBy(o)}, o.Volume.Settled(ctx)
+	return &atollv1.StepMirrorResponse{Versions: heldBy(o)}, o.Volume().Settled(ctx)
 }
 
 // stepHere runs a step at the primary. The caller holds the medium's lock in g.steps.
@@ -135,18 +137,18 @@ func (g *Manager) stepHere(ctx context.Context, o *mediaset.Handle, r *atollv1.S
 		if err := errors.Join(requireFollower(m), requirePending(m, r.Receive)); err != nil {
 			return err
 		}
-		if !mediaset.Mirrored(o.Medium.Info()) {
-			return api.WithHint(fmt.Errorf("%s is writable, though its mirror follows: %w", mediaset.Called(o.Medium.Info()), atoll.ErrConflict),
+		if !mediaset.Mirrored(o.Medium().Info()) {
+			return api.WithHint(fmt.Errorf("%s is writable, though its mirror follows: %w", naming.Called(o.Medium().Info()), atoll.ErrConflict),
 				fmt.Sprintf("restored metadata have forgotten a promotion: repeat %q", "atoll mirror promote "+m.Name+" --force"))
 		}
 		return g.receive(ctx, m, int(r.Index), o)
 	case r.Keep != "":
-		return reveal(ctx, o, m.VersionOf(m.Snapshot(r.Keep), o.ID), r.KeepAs)
+		return reveal(ctx, o, m.VersionOf(m.Snapshot(r.Keep), o.ID()), r.KeepAs)
 	}
 	if err := g.applyRole(ctx, m, o, have); err != nil {
 		return err
 	}
-	for _, number := range surplus(m, o.ID, have) {
+	for _, number := range surplus(m, o.ID(), have) {
 		if st := o.State(); st.Find(number) == nil || st.Find(number).Flags&medium.FlagInternal == 0 {
 			continue // The version was revealed, and now belongs to the medium's owner.
 		}
@@ -164,12 +166,12 @@ func (g *Manager) applyRole(ctx context.Context, m catalog.Mirror, o *mediaset.H
 	}
 	switch m.Role {
 	case catalog.MirrorSource, catalog.MirrorRemoving:
-		return g.media.MakeWritable(ctx, o)
+		return ingest.MakeWritable(ctx, o)
 	case catalog.MirrorDemoting:
-		if err := g.media.MakeMirrored(ctx, o, m.Name); err != nil || have.number(m.Pending.ID) != 0 {
+		if err := ingest.MakeMirrored(ctx, o, m.Name); err != nil || have.number(m.Pending.ID) != 0 {
 			return err
 		}
-		props := mediaset.SnapshotProps(o.Medium.Info(), m.Pending.ID)
+		props := ingest.SnapshotProps(o.Medium().Info(), m.Pending.ID)
 		props[propDemoted] = "true"
 		_, err := o.Backup(ctx, volume.BackupOptions{Memo: memo(m), Protected: true, Flags: medium.FlagInternal, Props: props})
 		return err
@@ -194,10 +196,10 @@ func surplus(m catalog.Mirror, id atoll.MediumID, have held) (numbers []uint64) 
 
 // reveal makes a hidden version one that users see, under a name. It stays protected.
 func reveal(ctx context.Context, o *mediaset.Handle, number uint64, name string) error {
-	if err := errors.Join(catalog.ValidateVersionName(name), o.Volume.Settled(ctx)); err != nil {
+	if err := errors.Join(catalog.ValidateVersionName(name), o.Volume().Settled(ctx)); err != nil {
 		return err
 	}
-	return o.Medium.Edit(ctx, func(st *medium.State) error {
+	return o.Medium().Edit(ctx, func(st *medium.State) error {
 		v := st.Find(number)
 		if v == nil || v.Flags&medium.FlagDeleting != 0 {
 			return fmt.Errorf("version %d: %w", number, atoll.ErrNotExist)

@@ -12,8 +12,10 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/qos"
 	"github.com/atollstore/atoll/internal/remote"
 	"github.com/atollstore/atoll/internal/settings"
@@ -167,20 +169,20 @@ func retain(ctx context.Context, store *Store, source, keep, spare string) error
 type source struct {
 	media *mediaset.Set
 	id    atoll.MediumID
-	pages *mediaset.PageReader
+	pages *ingest.PageReader
 	// against compares the version with the bases that the store has asked for.
-	against map[string]*mediaset.PageReader
+	against map[string]*ingest.PageReader
 }
 
 func openSource(ctx context.Context, media *mediaset.Set, rec catalog.Medium, version uint64) (*source, error) {
-	pages, err := media.ReadPages(ctx, rec.ID, medium.VersionSpec{Number: version}, 0)
+	pages, err := ingest.ReadPages(ctx, media, rec.ID, medium.VersionSpec{Number: version}, 0)
 	if errors.Is(err, atoll.ErrNotExist) {
-		err = finalError{fmt.Errorf("version %d of %s was deleted before it was copied: %w", version, mediaset.Called(rec), atoll.ErrNotExist)}
+		err = finalError{fmt.Errorf("version %d of %s was deleted before it was copied: %w", version, naming.Called(rec), atoll.ErrNotExist)}
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &source{media: media, id: rec.ID, pages: pages, against: map[string]*mediaset.PageReader{"": pages}}, nil
+	return &source{media: media, id: rec.ID, pages: pages, against: map[string]*ingest.PageReader{"": pages}}, nil
 }
 
 // Size implements remote.Source.
@@ -204,9 +206,9 @@ func (s *source) Changes(ctx context.Context, since string, fn func(off, n int64
 			}
 		}
 		var err error = atoll.ErrNotExist
-		var pages *mediaset.PageReader
+		var pages *ingest.PageReader
 		if base != 0 {
-			pages, err = s.media.ReadPages(ctx, s.id, medium.VersionSpec{Number: s.pages.Version().Number}, base)
+			pages, err = ingest.ReadPages(ctx, s.media, s.id, medium.VersionSpec{Number: s.pages.Version().Number}, base)
 		}
 		if errors.Is(err, atoll.ErrNotExist) { // The next attempt has other bases.
 			number, _, _ := strings.Cut(since, "/")

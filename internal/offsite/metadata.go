@@ -6,7 +6,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/remote"
 	"github.com/atollstore/atoll/internal/settings"
@@ -38,10 +38,10 @@ const metadataFormat = 1
 // checksums and encrypts it. Fields may be added; a change that an older reader must not ignore
 // raises Format.
 type Metadata struct {
-	Format int             `json:"format"`
-	Name   string          `json:"name"`
-	Owner  string          `json:"owner,omitempty"`
-	Layout mediaset.Layout `json:"layout"`
+	Format int           `json:"format"`
+	Name   string        `json:"name"`
+	Owner  string        `json:"owner,omitempty"`
+	Layout ingest.Layout `json:"layout"`
 
 	Version     uint64 `json:"version"`
 	VersionName string `json:"versionName,omitempty"`
@@ -53,7 +53,7 @@ type Metadata struct {
 	settings.Portable
 }
 
-func metadataOf(rec catalog.Medium, version medium.Version, layout mediaset.Layout) Metadata {
+func metadataOf(rec catalog.Medium, version medium.Version, layout ingest.Layout) Metadata {
 	return Metadata{
 		Format: metadataFormat, Name: rec.Name, Owner: rec.Owner, Layout: layout, Portable: settings.Export(rec),
 		Version: version.Number, VersionName: version.Name, Memo: version.Memo, Group: version.Props["group"], Used: version.Used,

@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/qos"
@@ -35,7 +36,7 @@ func TestMetadataGolden(t *testing.T) {
 	}
 	settings.Attachments.Set(&rec, "what servers note is not copied")
 	version := medium.Version{Number: 7, Name: "monday", Memo: "why", Used: 8192, Props: map[string]string{"group": "g1"}}
-	got, err := json.Marshal(metadataOf(rec, version, mediaset.Layout{Kind: catalog.KindVolume, Size: 1 << 20, Level: 5}))
+	got, err := json.Marshal(metadataOf(rec, version, ingest.Layout{Kind: catalog.KindVolume, Size: 1 << 20, Level: 5}))
 	if want := goldenMetadata(t); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("wrote\n%s (%v), want\n%s", got, err, want)
 	}

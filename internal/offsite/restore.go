@@ -9,8 +9,10 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/remote"
 	"github.com/atollstore/atoll/internal/settings"
 )
@@ -49,7 +51,7 @@ func (r *Runner) restore(ctx context.Context, store *Store, j *job) error {
 
 func (r *Runner) fill(ctx context.Context, store *Store, j *job, rec catalog.Medium, c Copy) error {
 	// The medium was made for this job, so whatever it holds is of this copy.
-	pages, err := r.opts.Media.WritePages(ctx, rec, c.Meta.Layout, mediaset.WriteOptions{Resume: true})
+	pages, err := ingest.WritePages(ctx, r.opts.Media, rec, c.Meta.Layout, ingest.WriteOptions{Resume: true})
 	if errors.Is(err, mediaset.ErrMoved) {
 		return fmt.Errorf("%v: %w", err, atoll.ErrBusy) // The medium's primary makes the next attempt.
 	}
@@ -120,8 +122,8 @@ func (r *Runner) deleteVersions(ctx context.Context, rec catalog.Medium) error {
 	if err != nil {
 		return err
 	}
-	defer r.opts.Media.Put(o)
-	for _, v := range mediaset.Visible(o.State()) {
+	defer o.Release()
+	for _, v := range naming.Visible(o.State()) {
 		if err := o.DeleteProtected(ctx, v.Number); err != nil {
 			return err
 		}

@@ -62,7 +62,7 @@ func PassTo[R, Q any](ctx context.Context, rt *Router, n *Remote, rec catalog.Me
 		err = api.WithHint(fmt.Errorf("server %s (%s), the primary of %q: %w", n.Process.Host, n.Process.API, rec.Name, err),
 			fmt.Sprintf("if it is dead, another server can take over its media after %s", atoll.LeaseTTL))
 	}
-	return nil, true, rt.volumes.Elsewhere(ctx, rec, err)
+	return nil, true, rt.volumes.ExplainBusy(ctx, rec, err)
 }
 
 // died waits for the lease of an unreachable process to end, and reports whether it has ended.

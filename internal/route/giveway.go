@@ -44,7 +44,7 @@ func (rt *Router) giveWay(ctx context.Context) {
 			}
 			wg.Go(func() {
 				defer running.Delete(h)
-				if to := links.Better(session.ID(), h.ID, h.Medium.ReadQuorums()); to != nil {
+				if to := links.Better(session.ID(), h.ID(), h.Medium().ReadQuorums()); to != nil {
 					act(to)
 				}
 				_ = retry.Sleep(ctx, handoverRetry)
@@ -57,8 +57,8 @@ func (rt *Router) giveWay(ctx context.Context) {
 		open := rt.volumes.Handles()
 		for i, h := range slices.Concat(open, rt.volumes.Closing()) {
 			switch {
-			case !h.Usable() || !h.Medium.Valid():
-			case h.Medium.Stalled() >= maxStall:
+			case !h.Usable() || !h.Medium().Valid():
+			case h.Medium().Stalled() >= maxStall:
 				start(&resigning, h, func(*catalog.Process) { rt.resign(ctx, h) })
 			case i < len(open):
 				start(&leaving, h, func(to *catalog.Process) { rt.leave(ctx, h, to) })
@@ -71,7 +71,7 @@ func (rt *Router) giveWay(ctx context.Context) {
 func (rt *Router) leave(ctx context.Context, h *mediaset.Handle, to *catalog.Process) {
 	ctx, cancel := context.WithTimeout(ctx, mediaset.CloseTimeout)
 	defer cancel()
-	rec, self := h.Medium.Info(), rt.session().Process()
+	rec, self := h.Medium().Info(), rt.session().Process()
 	var err error
 	if self.Reaches(to.API) && rec.State == catalog.MediumLive {
 		_, err = rt.Move(ctx, rec, *to, true)
@@ -85,7 +85,7 @@ func (rt *Router) leave(ctx context.Context, h *mediaset.Handle, to *catalog.Pro
 
 // resign gives up a medium that cannot be closed.
 func (rt *Router) resign(ctx context.Context, h *mediaset.Handle) {
-	if rec := h.Medium.Info(); h.Medium.Resign(ctx) == nil {
+	if rec := h.Medium().Info(); h.Medium().Resign(ctx) == nil {
 		rt.note(ctx, catalog.Event{Kind: "medium", Level: "warn", Object: rec.Name, MediumKind: rec.Kind,
 			Text: "given up by server " + rt.session().Process().Host + ", whose writes do not reach the nodes"})
 	}
@@ -98,7 +98,7 @@ func (rt *Router) PlaceOf(ctx context.Context, id atoll.MediumID) (*Remote, erro
 		return primary, err
 	}
 	links, self := rt.cat.State().Links(), rt.session().ID()
-	if !links.Outranked(self) || rt.volumes.Owns(id) {
+	if !links.Outranked(self) || rt.volumes.IsPrimary(id) {
 		return nil, nil
 	}
 	head, err := rt.cat.Head(ctx, id)

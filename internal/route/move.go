@@ -92,15 +92,15 @@ func (rt *Router) LeaveAll() {
 	done()
 	var wg sync.WaitGroup
 	for _, o := range rt.volumes.Handles() {
-		used := rt.volumes.InUse(o)
+		used := o.InUse()
 		successor, ok := controller.Heir(rt.cat.State(), id, given)
 		if !used || !o.Usable() || !ok {
 			continue
 		}
-		given[successor.ID] += o.Work.Load() + 1
+		given[successor.ID] += o.Work() + 1
 		wg.Go(func() {
-			if _, err := rt.Move(ctx, o.Medium.Info(), successor, true); err != nil {
-				rt.log.Warn("medium not handed over; it is closed, and any server can open it", "medium", o.ID, "err", err)
+			if _, err := rt.Move(ctx, o.Medium().Info(), successor, true); err != nil {
+				rt.log.Warn("medium not handed over; it is closed, and any server can open it", "medium", o.ID(), "err", err)
 			}
 		})
 	}

@@ -12,8 +12,10 @@ import (
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/controller"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 // openTry is how long Open waits for a medium to open here before it checks again whether another server has
@@ -46,7 +48,7 @@ type Request struct {
 // ActionFor returns the action of a client that may do all that a name allows: it reads a
 // version, and writes a working state.
 func ActionFor(name string) auth.Action {
-	if _, version, _ := mediaset.SplitName(name); version != "" {
+	if _, version, _ := naming.SplitName(name); version != "" {
 		return auth.Read
 	}
 	return auth.Write
@@ -71,7 +73,7 @@ type Local struct {
 	// EngineHandle has the record, Leave and the Handle of a working state. For a file system or a
 	// database its Engine is a *fs.FS or a *db.DB.
 	mediaset.EngineHandle
-	// Device is set for a volume. mediaset.Set.Release of it is the same as Leave.
+	// Device is set for a volume. export.Release of it is the same as Leave.
 	Device nbd.Device
 	// Info describes a version of a volume.
 	Info nbd.Info
@@ -101,7 +103,7 @@ func (rt *Router) findAndOpen(ctx context.Context, r Request) (*Local, *Remote, 
 	if rt.afterLookup != nil {
 		rt.afterLookup()
 	}
-	if _, version, _ := mediaset.SplitName(r.Name); version != "" || r.Placement == OnlyHere || mediaset.Mirrored(rec) {
+	if _, version, _ := naming.SplitName(r.Name); version != "" || r.Placement == OnlyHere || mediaset.Mirrored(rec) {
 		local, err := rt.openHere(ctx, rec, r)
 		return local, nil, err
 	}
@@ -140,7 +142,7 @@ func (rt *Router) Find(ctx context.Context, r Request) (catalog.Medium, error) {
 	if err != nil {
 		return catalog.Medium{}, err
 	}
-	name, version, importID := mediaset.SplitName(r.Name)
+	name, version, importID := naming.SplitName(r.Name)
 	if who.Anonymous() && !r.Credential.HasKey() && importID == "" {
 		return catalog.Medium{}, auth.ErrAnonymous
 	}
@@ -148,22 +150,22 @@ func (rt *Router) Find(ctx context.Context, r Request) (catalog.Medium, error) {
 	if r.ID != 0 {
 		rec, err = rt.cat.Medium(ctx, r.ID)
 	} else {
-		rec, err = rt.volumes.FindAny(ctx, name)
+		rec, err = naming.Find(ctx, rt.cat, name)
 		if errors.Is(err, atoll.ErrNotExist) && r.Kind != catalog.KindVolume { // FindAny's error message says "volume".
-			err = api.WithHint(fmt.Errorf("%s %q: %w", mediaset.KindName(r.Kind), name, atoll.ErrNotExist), fmt.Sprintf(`"atoll %s ls" lists those that exist`, r.Kind))
+			err = api.WithHint(fmt.Errorf("%s %q: %w", naming.KindName(r.Kind), name, atoll.ErrNotExist), fmt.Sprintf(`"atoll %s ls" lists those that exist`, r.Kind))
 		}
 	}
 	if who.Anonymous() && (errors.Is(err, atoll.ErrNotExist) || errors.Is(err, atoll.ErrInvalid)) {
 		err = auth.ErrAnonymous
 	}
-	if err == nil && !rt.volumes.Importing(rec.ID, importID) {
-		err = rt.auth.Permit(ctx, who, r.Credential, r.Action, mediaset.KindName(r.Kind), rec)
+	if err == nil && (importID == "" || rt.volumes.Lookup(rec.ID).RemoteImport(importID) == nil) {
+		err = rt.auth.Permit(ctx, who, r.Credential, r.Action, naming.KindName(r.Kind), rec)
 	}
 	if err == nil {
-		err = mediaset.RequireKind(rec, r.Kind)
+		err = naming.RequireKind(rec, r.Kind)
 	}
 	if err == nil && version != "" && r.Action == auth.Write {
-		err = api.WithHint(fmt.Errorf("%s: versions are read-only: %w", r.Name, atoll.ErrReadOnly), "clone it, or write to the "+mediaset.KindName(r.Kind)+" itself")
+		err = api.WithHint(fmt.Errorf("%s: versions are read-only: %w", r.Name, atoll.ErrReadOnly), "clone it, or write to the "+naming.KindName(r.Kind)+" itself")
 	}
 	if err != nil {
 		return catalog.Medium{}, err
@@ -173,7 +175,7 @@ func (rt *Router) Find(ctx context.Context, r Request) (catalog.Medium, error) {
 
 // openHere opens the medium of an authorized request at this server.
 func (rt *Router) openHere(ctx context.Context, rec catalog.Medium, r Request) (*Local, error) {
-	_, version, importID := mediaset.SplitName(r.Name)
+	_, version, importID := naming.SplitName(r.Name)
 	if rec.Kind == catalog.KindVolume {
 		return rt.openVolume(ctx, rec, version, importID)
 	}
@@ -184,9 +186,9 @@ func (rt *Router) openHere(ctx context.Context, rec catalog.Medium, r Request) (
 		}
 		return &Local{EngineHandle: *stay}, nil
 	}
-	stay, err := rt.volumes.VisitRecord(ctx, rec, version)
+	stay, err := rt.volumes.OpenEngine(ctx, rec, version)
 	if err == nil && r.ID == 0 {
-		err = rt.volumes.LeaveIfRenamed(ctx, stay)
+		err = stay.LeaveIfRenamed(ctx)
 	}
 	if err == nil && !r.IgnoreImportLock {
 		err = stay.LeaveIfLocked()
@@ -196,9 +198,9 @@ func (rt *Router) openHere(ctx context.Context, rec catalog.Medium, r Request) (
 	}
 	local := &Local{EngineHandle: *stay}
 	if r.Follows && stay.Open != nil {
-		rt.volumes.Follow(stay.Open, 1)
+		stay.Open.Follow(1)
 		local.Leave = func() {
-			rt.volumes.Follow(stay.Open, -1)
+			stay.Open.Follow(-1)
 			stay.Leave()
 		}
 	}
@@ -217,14 +219,14 @@ func (rt *Router) openVolume(ctx context.Context, rec catalog.Medium, version, i
 	}
 	local := &Local{EngineHandle: mediaset.EngineHandle{Rec: rec}}
 	if version != "" {
-		local.Device, local.Info, err = rt.volumes.OpenVersion(ctx, rec, version)
-	} else if local.Open, err = rt.volumes.OpenHere(ctx, rec, importID); err == nil {
-		local.Device = local.Open.Dev
+		local.Device, local.Info, err = rt.exports.OpenVersion(ctx, rec, version)
+	} else if local.Open, err = rt.exports.Open(ctx, rec, importID); err == nil {
+		local.Device = export.Of(local.Open).Device()
 	}
 	if err != nil {
 		return nil, err
 	}
-	local.Leave = func() { rt.volumes.Release(local.Device) }
+	local.Leave = func() { export.Release(local.Device) }
 	return local, nil
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/pki"
@@ -15,6 +16,7 @@ import (
 type Options struct {
 	Catalog  *catalog.Catalog
 	Media    *mediaset.Set
+	Exports  *export.Service
 	Peers    *member.Peers
 	Auth     *auth.Service
 	Identity *pki.Identity // Identity is shown to other servers.
@@ -31,6 +33,7 @@ type Options struct {
 type Router struct {
 	cat        *catalog.Catalog
 	volumes    *mediaset.Set
+	exports    *export.Service
 	neighbours *member.Peers
 	identity   *pki.Identity
 	session    func() *catalog.Session
@@ -46,7 +49,7 @@ type Router struct {
 // New returns a router. The caller closes it.
 func New(o Options) *Router {
 	return &Router{
-		cat: o.Catalog, volumes: o.Media, neighbours: o.Peers, identity: o.Identity, session: o.Session, note: o.Note,
+		cat: o.Catalog, volumes: o.Media, exports: o.Exports, neighbours: o.Peers, identity: o.Identity, session: o.Session, note: o.Note,
 		auth: o.Auth, leases: newLeases(o.Catalog), log: o.Log, afterLookup: o.AfterLookup,
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/files"
-	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/quota"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -148,8 +148,8 @@ func (a *apart) limits(t *testing.T) {
 		succeeds(t)(rec, err)
 		o, err := a.primary.volumes.Acquire(t.Context(), rec)
 		succeeds(t)(o, err)
-		rate := mediaset.LimitsMessage(o.Limits.Limits()).GetIops().GetRate()
-		a.primary.volumes.Put(o)
+		rate := quota.LimitsMessage(quota.Of(o).Throttle().Limits()).GetIops().GetRate()
+		o.Release()
 		if !strings.Contains(body, `"code": `+step.code) || rate != step.rate {
 			t.Errorf("step %d, %v: rate %d, reply %s", i, step, rate, body)
 		}
@@ -220,7 +220,7 @@ func (a *apart) send(t *testing.T, user, method, path, body string, headers ...s
 func (a *apart) plant(t *testing.T, name, user string) (c *fs.Client, leave func()) {
 	ok := succeeds(t)
 	ok(a.root.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs", Owner: user}))
-	stay, err := a.primary.volumes.Visit(t.Context(), catalog.KindFS, name)
+	stay, err := a.primary.volumes.OpenEngineByName(t.Context(), catalog.KindFS, name)
 	ok(stay, err)
 	c = stay.Engine.(*fs.FS).Attach(fs.ClientOptions{})
 	ok(c.Make(fs.Root, "dev", fs.Make{Mode: syscall.S_IFCHR | 0o600, Rdev: 1<<8 | 3}))

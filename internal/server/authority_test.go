@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/pki"
@@ -100,7 +101,7 @@ func TestReplaceAuthority(t *testing.T) {
 	if _, err := c.Cluster.GetStatus(t.Context(), &atollv1.GetStatusRequest{}); err != nil {
 		t.Errorf("with the new credential: %v", err)
 	}
-	second.volumes.Release(dev)
+	export.Release(dev)
 	mustStop(t, second)
 	_ = first.Stop() // alone it has no majority
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -37,7 +38,7 @@ func TestRestoreStaleBackup(t *testing.T) {
 		t.Helper()
 		dev := open(t, nodes, name)
 		fill(t, dev, n, true)
-		nodes.volumes.Release(dev)
+		export.Release(dev)
 	}
 	write("old", 2)
 	write("grown", 2)
@@ -96,7 +97,7 @@ func TestRestoreStaleBackup(t *testing.T) {
 		st := second.cat.State()
 		return len(st.Nodes) == 3 && st.Restored == nil
 	})
-	nodes.volumes.Release(dev)
+	export.Release(dev)
 	for name, n := range map[string]int{"old": 20, "grown": 30, "new": 10} {
 		eventually(t, name+" opens", func() bool {
 			dev, _, err := openExport(ctx, second, name)
@@ -106,7 +107,7 @@ func TestRestoreStaleBackup(t *testing.T) {
 			}
 			verify(t, dev, n)
 			fill(t, dev, n, true)
-			second.volumes.Release(dev)
+			export.Release(dev)
 			return true
 		})
 		r, err := second.control.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
@@ -148,7 +149,7 @@ func TestRestoreExternalEtcd(t *testing.T) {
 		t.Helper()
 		dev := open(t, s, name)
 		fill(t, dev, n, true)
-		s.volumes.Release(dev)
+		export.Release(dev)
 	}
 	create(t, s, "old", "writethrough")
 	write("old", 2)
@@ -185,6 +186,6 @@ func TestRestoreExternalEtcd(t *testing.T) {
 		dev := open(t, s, name)
 		verify(t, dev, n)
 		fill(t, dev, n, true)
-		s.volumes.Release(dev)
+		export.Release(dev)
 	}
 }

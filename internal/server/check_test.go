@@ -8,6 +8,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/mediaset"
 )
 
@@ -21,7 +22,7 @@ func TestCheckGone(t *testing.T) {
 		create(t, s, name, "")
 		dev := open(t, s, name)
 		fill(t, dev, 4, true)
-		s.volumes.Release(dev)
+		export.Release(dev)
 	}
 	if _, err := b.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "parent", Name: "clone"}); err != nil {
 		t.Fatal(err)
@@ -59,10 +60,10 @@ func TestCheckGone(t *testing.T) {
 	for _, name := range []string{"trashed", "clone"} {
 		dev := open(t, s, name)
 		verify(t, dev, 4)
-		s.volumes.Release(dev)
+		export.Release(dev)
 		// Whoever takes care of deleted volumes may just have one open.
 		eventually(t, "no deleted volume is open", func() bool {
-			return !slices.ContainsFunc(s.volumes.Handles(), func(o *mediaset.Handle) bool { return strings.Contains(o.Name, "(") })
+			return !slices.ContainsFunc(s.volumes.Handles(), func(o *mediaset.Handle) bool { return strings.Contains(o.Name(), "(") })
 		})
 	}
 }

@@ -5,6 +5,8 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -22,7 +24,7 @@ func TestLostShardsAreRebuilt(t *testing.T) {
 		t.Fatal(err)
 	}
 	dev := open(t, s, "cold")
-	defer s.volumes.Release(dev)
+	defer export.Release(dev)
 	noise(t, dev, size, 1)
 	recode(t, s, "cold")
 	lost := atoll.NodeID(0)
@@ -64,7 +66,7 @@ func TestLostShardsAreRebuilt(t *testing.T) {
 // shardNodes lists the members of copysets that hold coded segments of cold.
 func shardNodes(t *testing.T, s *Server) (ids []atoll.NodeID) {
 	t.Helper()
-	rec, err := s.volumes.FindAny(t.Context(), "cold")
+	rec, err := naming.Find(t.Context(), s.cat, "cold")
 	if err != nil {
 		t.Fatal(err)
 	}

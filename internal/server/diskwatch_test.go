@@ -8,6 +8,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -47,7 +48,7 @@ func TestUnmountedDisksAreNotFormatted(t *testing.T) {
 	create(t, s, "v", "writethrough")
 	dev := open(t, s, "v")
 	fill(t, dev, 4, true)
-	s.volumes.Release(dev)
+	export.Release(dev)
 	mustStop(t, s)
 	for _, path := range cfg.Disks {
 		moveDir(t, path, path+".away")
@@ -74,7 +75,7 @@ func TestUnmountedDisksAreNotFormatted(t *testing.T) {
 	}
 	eventually(t, "all nodes are up", func() bool { return len(s.disks.Local()) == 3 && len(s.disks.Missing()) == 0 })
 	dev = open(t, s, "v")
-	defer s.volumes.Release(dev)
+	defer export.Release(dev)
 	verify(t, dev, 4)
 }
 

@@ -182,7 +182,7 @@ func TestDoorKeys(t *testing.T) {
 			t.Errorf("%s: %v, want %v", c.what, err, c.kind)
 		}
 	}
-	for _, conn := range s.volumes.NBDConnections() {
+	for _, conn := range s.exports.Connections() {
 		if strings.Contains(conn.Export, "@@") {
 			t.Errorf("the list of connections tells a key: %s", conn.Export)
 		}

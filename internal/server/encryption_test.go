@@ -17,8 +17,10 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/crypt/crypttest"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/service"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -103,11 +105,11 @@ func createMarked(t *testing.T, s *Server, prefix, redundancy string) marked {
 		noError(t, err)
 	}
 	dev := open(t, s, prefix+"volume")
-	defer s.volumes.Release(dev)
+	defer export.Release(dev)
 	noError(t, dev.Write(t.Context(), nil, m.content("page"), 0, true))
 	content := m.content("file")
 	noError(t, files.At(client(t, s).Do, prefix+"fs").Put(t.Context(), string(m.texts[prefix+"file name"]), bytes.NewReader(content), int64(len(content)), files.Attrs{}))
-	stay, err := s.volumes.Visit(t.Context(), catalog.KindDB, prefix+"db")
+	stay, err := s.volumes.OpenEngineByName(t.Context(), catalog.KindDB, prefix+"db")
 	noError(t, err)
 	defer stay.Leave()
 	noError(t, stay.Engine.(*db.DB).Update(t.Context(), func(tx *db.Tx) error {
@@ -122,7 +124,7 @@ func (m marked) content(what string) []byte { return bytes.Repeat(m.texts[m.pref
 func (m marked) verify(t *testing.T, s *Server) {
 	t.Helper()
 	dev, p := open(t, s, m.prefix+"volume"), m.content("page")
-	defer s.volumes.Release(dev)
+	defer export.Release(dev)
 	clear(p)
 	if noError(t, dev.Read(t.Context(), p, 0)); !bytes.Equal(p, m.content("page")) {
 		t.Errorf("%svolume is wrong", m.prefix)
@@ -130,7 +132,7 @@ func (m marked) verify(t *testing.T, s *Server) {
 	if text := get(t, s, "/fs/"+m.prefix+"fs/"+string(m.texts[m.prefix+"file name"])); text != string(m.content("file")) {
 		t.Errorf("%sfs is wrong", m.prefix)
 	}
-	stay, err := s.volumes.Visit(t.Context(), catalog.KindDB, m.prefix+"db")
+	stay, err := s.volumes.OpenEngineByName(t.Context(), catalog.KindDB, m.prefix+"db")
 	noError(t, err)
 	defer stay.Leave()
 	noError(t, stay.Engine.(*db.DB).View(t.Context(), func(tx *db.Tx) error {
@@ -146,17 +148,17 @@ func (m marked) verify(t *testing.T, s *Server) {
 func encodeAll(t *testing.T, s *Server, name string) {
 	t.Helper()
 	ctx := t.Context()
-	rec, err := s.volumes.FindAny(ctx, name)
+	rec, err := naming.Find(ctx, s.cat, name)
 	noError(t, err)
 	o, err := s.volumes.Acquire(ctx, rec)
 	noError(t, err)
-	defer s.volumes.Put(o)
+	defer o.Release()
 	eventually(t, name+" is coded", func() bool {
-		if o.Medium.Stats().Coded > 0 {
+		if o.Medium().Stats().Coded > 0 {
 			return true
 		}
-		noError(t, errors.Join(o.Medium.Roll(ctx, catalog.Hot), o.Medium.Roll(ctx, catalog.Bulk), o.Volume.Checkpoint(ctx)))
-		o.Volume.Reclaim()
+		noError(t, errors.Join(o.Medium().Roll(ctx, catalog.Hot), o.Medium().Roll(ctx, catalog.Bulk), o.Volume().Checkpoint(ctx)))
+		o.Volume().Reclaim()
 		return false
 	})
 }

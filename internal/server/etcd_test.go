@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -62,7 +63,7 @@ func TestNoSpaceAlarmIsCleared(t *testing.T) {
 			create(t, s, "disk", "writethrough")
 			dev := open(t, s, "disk")
 			fill(t, dev, 2, true)
-			s.volumes.Release(dev)
+			export.Release(dev)
 			mustStop(t, s)
 			if external != nil {
 				fillEtcd(t, external.KV())
@@ -77,7 +78,7 @@ func TestNoSpaceAlarmIsCleared(t *testing.T) {
 			s = start(t, cfg, Options{etcdQuota: quota})
 			dev = open(t, s, "disk")
 			verify(t, dev, 2)
-			s.volumes.Release(dev)
+			export.Release(dev)
 			eventually(t, "an event tells of the alarm", func() bool {
 				events, _, _ := s.cat.Events(ctx, "")
 				return slices.ContainsFunc(events, func(e catalog.Event) bool { return strings.Contains(e.Text, "alarm cleared") })

@@ -10,11 +10,14 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -32,7 +35,7 @@ func newContested(t *testing.T, s *Server, kind catalog.MediumKind) contested {
 		r.SizeBytes = 1 << 20
 	}
 	ok(s.control.CreateVolume(ctx, r))
-	rec, err := s.volumes.FindAny(ctx, r.Name)
+	rec, err := naming.Find(ctx, s.cat, r.Name)
 	ok(rec, err)
 	m := contested{t, s, rec}
 	ok(m.access("new"))
@@ -52,13 +55,13 @@ func (m contested) access(write string) (word string, err error) {
 		if err != nil {
 			return "", err
 		}
-		defer m.s.volumes.Release(dev)
+		defer export.Release(dev)
 		if write != "" {
 			err = dev.Write(ctx, nil, wordBlock(write), 0, true)
 		}
 		return map[byte]string{'o': "old", 'n': "new"}[at(m.T, dev, 0)], err
 	}
-	h, err := m.s.volumes.Visit(ctx, m.rec.Kind, m.rec.Name)
+	h, err := m.s.volumes.OpenEngineByName(ctx, m.rec.Kind, m.rec.Name)
 	if err != nil {
 		return "", err
 	}
@@ -99,17 +102,17 @@ func (m contested) withHandle(fn func(*mediaset.Handle) error) error {
 	if err != nil {
 		return err
 	}
-	defer m.s.volumes.Put(o)
+	defer o.Release()
 	return fn(o)
 }
 
 // crash ends the medium without writing anything more.
 func (m contested) crash() {
 	succeeds(m.T)(nil, m.withHandle(func(o *mediaset.Handle) error {
-		o.Slot.Fail(atoll.ErrClosed)
-		o.Volume.Abort()
-		m.s.volumes.Drop(o)
-		<-o.Ended
+		o.Slot().Fail(atoll.ErrClosed)
+		o.Volume().Abort()
+		o.Drop()
+		<-o.Ended()
 		return nil
 	}))
 }
@@ -139,7 +142,7 @@ func (m contested) importVolume(step func(int) error) error {
 		if err != nil {
 			return err
 		}
-		defer m.s.volumes.Release(dev)
+		defer export.Release(dev)
 		return dev.Write(ctx, nil, wordBlock("new"), 0, true)
 	})
 	if err != nil {
@@ -157,7 +160,7 @@ func (m contested) withEarlierVisit(fn func(*mediaset.EngineHandle) error) error
 
 func (m contested) importDatabase(step func(int) error) error {
 	return m.withEarlierVisit(func(h *mediaset.EngineHandle) error {
-		_, err := m.s.volumes.ImportDatabase(m.Context(), h, func(d *db.DB) error {
+		_, err := ingest.ImportDatabase(m.Context(), h, func(d *db.DB) error {
 			return inSteps(step, func() error { _, err := m.accessDatabase(d, "new"); return err })
 		})
 		return err
@@ -166,12 +169,12 @@ func (m contested) importDatabase(step func(int) error) error {
 
 func (m contested) writePages(step func(int) error) error {
 	ctx := m.Context()
-	pages, err := m.s.volumes.ReadPages(ctx, m.rec.ID, medium.VersionSpec{Number: 1}, 0)
+	pages, err := ingest.ReadPages(ctx, m.s.volumes, m.rec.ID, medium.VersionSpec{Number: 1}, 0)
 	if err != nil {
 		return err
 	}
 	defer pages.Close()
-	w, err := m.s.volumes.WritePages(ctx, m.rec, pages.Layout(), mediaset.WriteOptions{})
+	w, err := ingest.WritePages(ctx, m.s.volumes, m.rec, pages.Layout(), ingest.WriteOptions{})
 	if err != nil {
 		return err
 	}
@@ -191,7 +194,7 @@ func (m contested) writePages(step func(int) error) error {
 
 func (m contested) lock(step func(int) error) error {
 	set := func(on bool) error {
-		return m.withEarlierVisit(func(h *mediaset.EngineHandle) error { return m.s.volumes.LockForImport(m.Context(), h, on) })
+		return m.withEarlierVisit(func(h *mediaset.EngineHandle) error { return ingest.LockForImport(m.Context(), h, on) })
 	}
 	if err := set(true); err != nil {
 		return err
@@ -200,10 +203,10 @@ func (m contested) lock(step func(int) error) error {
 }
 
 func (m contested) mirror(step func(int) error) error {
-	if err := m.withHandle(func(o *mediaset.Handle) error { return m.s.volumes.MakeMirrored(m.Context(), o, "pair") }); err != nil {
+	if err := m.withHandle(func(o *mediaset.Handle) error { return ingest.MakeMirrored(m.Context(), o, "pair") }); err != nil {
 		return err
 	}
-	return errors.Join(step(0), step(1), m.withHandle(func(o *mediaset.Handle) error { return m.s.volumes.MakeWritable(m.Context(), o) }))
+	return errors.Join(step(0), step(1), m.withHandle(func(o *mediaset.Handle) error { return ingest.MakeWritable(m.Context(), o) }))
 }
 
 func exclusiveOps(kind catalog.MediumKind) map[string]exclusiveOp {

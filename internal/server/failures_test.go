@@ -1,14 +1,11 @@
 package server
 
 import (
-	"errors"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -38,33 +35,9 @@ func TestStalledVolume(t *testing.T) {
 	_ = c.Close()
 	o, _ := hosted(first, "disk1")
 	eventually(t, "it is listed", func() bool { return problemCodes(first) == "medium-stalled disk1" })
-	if first.volumes.CloseIdle(o, time.Nanosecond) {
+	if o.CloseIdle(time.Nanosecond) {
 		t.Fatal("it was closed with acknowledged writes in memory")
 	}
 	start(t, cfg, Options{})
-	eventually(t, "it has written them", func() bool { return problemCodes(first) == "" && o.Volume.Stats().DirtyBytes == 0 })
-}
-
-// A medium whose index has failed is listed until it is open again, with no client asking.
-func TestFailedMediumReopens(t *testing.T) {
-	tiertest.Standard(t)
-	t.Parallel()
-	s := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), Options{})
-	if _, err := client(t, s).Volumes.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}); err != nil {
-		t.Fatal(err)
-	}
-	stay, err := s.volumes.Visit(t.Context(), catalog.KindFS, "files")
-	if err != nil {
-		t.Fatal(err)
-	}
-	stay.Leave()
-	o := stay.Open
-	o.Slot.Fail(errors.New("injected"))
-	s.volumes.NoteEnd(o)
-	if got := s.volumes.MediaProblems(); len(got) != 1 || !strings.Contains(got[0].Text, "injected") {
-		t.Errorf("problems: %+v", got)
-	}
-	s.volumes.Drop(o)
-	<-o.Ended
-	eventually(t, "it is open again", func() bool { return s.volumes.Owns(o.ID) && problemCodes(s) == "" })
+	eventually(t, "it has written them", func() bool { return problemCodes(first) == "" && o.Volume().Stats().DirtyBytes == 0 })
 }

@@ -28,7 +28,7 @@ func TestFileDiff(t *testing.T) {
 		}
 	}
 	must(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
-	stay, err := s.volumes.Visit(ctx, catalog.KindFS, "photos")
+	stay, err := s.volumes.OpenEngineByName(ctx, catalog.KindFS, "photos")
 	must(nil, err)
 	defer stay.Leave()
 	c, tree := stay.Engine.(*fs.FS).Attach(fs.ClientOptions{}), files.At(api.Do, "photos")

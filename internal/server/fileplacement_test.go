@@ -111,11 +111,11 @@ func TestFilePlacement(t *testing.T) {
 			t.Fatal(err)
 		}
 		o, _ := hosted(s, "cold") // what is in open segments would have to wait
-		if err := errors.Join(o.Medium.Roll(ctx, catalog.Hot), o.Volume.Checkpoint(ctx), o.Medium.Roll(ctx, catalog.Bulk)); err != nil {
+		if err := errors.Join(o.Medium().Roll(ctx, catalog.Hot), o.Volume().Checkpoint(ctx), o.Medium().Roll(ctx, catalog.Bulk)); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "kept as "+to, func() bool {
-			o.Volume.Reclaim()
+			o.Volume().Reclaim()
 			v, err := b.Volume(ctx, "cold", false)
 			return err == nil && coded(v.GetCodedBytes())
 		})

@@ -16,7 +16,7 @@ func remoteFollower(t *testing.T, gateway, primary *Server, name string) *nbdfro
 	dialNBD(t, primary, name)
 	dialNBD(t, gateway, name)
 	o, _ := hosted(primary, name)
-	return gateway.nbd.FollowerOf(o.ID)
+	return gateway.nbd.FollowerOf(o.ID())
 }
 
 func TestFollowerRetries(t *testing.T) {
@@ -33,7 +33,7 @@ func TestFollowerRetries(t *testing.T) {
 	}
 	cut := func(t *testing.T, f *nbdfront.FailoverDevice) {
 		at := f.At.Load()
-		second.volumes.Disconnect(f.Rec.Name)
+		second.exports.Disconnect(f.Rec.Name)
 		eventually(t, "the connection has ended", at.Gone)
 	}
 
@@ -104,9 +104,9 @@ func TestFollowerRetries(t *testing.T) {
 			t.Fatal(err)
 		}
 		o, _ := hosted(second, "dropped")
-		o.Medium.Doubt()
-		second.volumes.Drop(o)
-		<-o.Ended
+		o.Medium().Doubt()
+		o.Drop()
+		<-o.Ended()
 		if err := f.Flush(ctx); err == nil || !f.Lost.Load() {
 			t.Errorf("flush: %v; disconnected: %t", err, f.Lost.Load())
 		}

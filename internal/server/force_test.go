@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -32,13 +33,13 @@ func TestRecoverVolume(t *testing.T) {
 		}
 	}
 	takeAway(t, s, "disk1")
-	s.volumes.Release(dev)
+	export.Release(dev)
 	try := func() error {
 		ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 		defer cancel()
 		dev, _, err := openExport(ctx, s, "disk1")
 		if err == nil {
-			s.volumes.Release(dev)
+			export.Release(dev)
 		}
 		return err
 	}
@@ -63,7 +64,7 @@ func TestRecoverVolume(t *testing.T) {
 	if dev = open(t, s, "disk1"); at(t, dev, 4096) != 7 {
 		t.Error("what was written is not there")
 	}
-	s.volumes.Release(dev)
+	export.Release(dev)
 	if doctor() {
 		t.Error("doctor still names the volume")
 	}

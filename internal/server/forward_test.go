@@ -11,7 +11,9 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/service"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -95,8 +97,8 @@ func TestForward(t *testing.T) {
 	if at(t, view, 4096) != 1 {
 		t.Error("the view changed with the deletion of its version")
 	}
-	first.volumes.Release(view)
-	second.volumes.Release(dev)
+	export.Release(view)
+	export.Release(dev)
 	if _, err := c.Names.Rename(ctx, &atollv1.RenameRequest{From: "disk1", To: "clone", Replace: true}); err != nil {
 		t.Errorf("rename over a volume of the other server: %v", err)
 	}
@@ -117,11 +119,11 @@ func TestForwardWhileAwaited(t *testing.T) {
 	defer mustStop(t, second)
 	create(t, second, "disk1", "writethrough")
 	dev := open(t, second, "disk1")
-	rec, err := first.volumes.Find(t.Context(), "disk1")
+	rec, err := naming.FindVolume(t.Context(), first.cat, "disk1")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer second.volumes.Release(dev)
+	defer export.Release(dev)
 	ctx, cancel := context.WithCancel(t.Context())
 	waited := make(chan error, 1)
 	go func() {
@@ -141,7 +143,7 @@ func TestForwardWhileAwaited(t *testing.T) {
 // hosted finds an open volume by name.
 func hosted(s *Server, name string) (*mediaset.Handle, bool) {
 	list := s.volumes.Handles()
-	i := slices.IndexFunc(list, func(o *mediaset.Handle) bool { return o.Name == name })
+	i := slices.IndexFunc(list, func(o *mediaset.Handle) bool { return o.Name() == name })
 	if i < 0 {
 		return nil, false
 	}
@@ -182,5 +184,5 @@ func TestForwardToDead(t *testing.T) {
 	if _, ok := hosted(first, "disk1"); !ok {
 		t.Error("not taken over")
 	}
-	second.volumes.Release(dev)
+	export.Release(dev)
 }

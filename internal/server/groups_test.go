@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -28,7 +29,7 @@ func count(dev nbd.Device, n uint64) error {
 func counted(t *testing.T, s *Server, name string) uint64 {
 	t.Helper()
 	dev := open(t, s, name)
-	defer s.volumes.Release(dev)
+	defer export.Release(dev)
 	p := make([]byte, 8)
 	if err := dev.Read(t.Context(), p, 0); err != nil {
 		t.Fatal(err)
@@ -48,8 +49,8 @@ func TestGroupAcrossServers(t *testing.T) {
 	create(t, first, "b", "writethrough")
 	create(t, first, "idle", "")
 	a, b := open(t, first, "a"), open(t, second, "b")
-	defer first.volumes.Release(a)
-	defer second.volumes.Release(b)
+	defer export.Release(a)
+	defer export.Release(b)
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()

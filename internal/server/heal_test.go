@@ -11,6 +11,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -88,7 +89,7 @@ func unequal(t *testing.T, s *Server, copies int) (what string) {
 // often.
 func write(t *testing.T, s *Server, name string, stop <-chan struct{}) (rounds int, err error) {
 	dev := open(t, s, name)
-	defer s.volumes.Release(dev)
+	defer export.Release(dev)
 	for {
 		select {
 		case <-stop:
@@ -121,7 +122,7 @@ func loaded(t *testing.T, s *Server) (stop func()) {
 	if err := dev.Flush(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	s.volumes.Release(dev)
+	export.Release(dev)
 	ending, done := make(chan struct{}), make(chan error, 1)
 	go func() {
 		rounds, err := write(t, s, "busy", ending)
@@ -141,7 +142,7 @@ func verifyAll(t *testing.T, s *Server) {
 	for name, n := range map[string]int{"busy": 32, "still": 512} {
 		dev := open(t, s, name)
 		verify(t, dev, n)
-		s.volumes.Release(dev)
+		export.Release(dev)
 	}
 }
 
@@ -255,7 +256,7 @@ func TestBalance(t *testing.T) {
 	if err := dev.Flush(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	s.volumes.Release(dev)
+	export.Release(dev)
 	if _, _, err := b.AddNode(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -275,7 +276,7 @@ func TestBalance(t *testing.T) {
 	})
 	dev = open(t, s, "still")
 	verify(t, dev, 900)
-	s.volumes.Release(dev)
+	export.Release(dev)
 	checkAll(t, s, "still")
 	wholeCopies(t, s, 3)
 }

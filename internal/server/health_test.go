@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/node"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -68,7 +69,7 @@ func writeAndClose(t *testing.T, s *Server, name string) catalog.Medium {
 	t.Helper()
 	dev := open(t, s, name)
 	fill(t, dev, 16, true)
-	s.volumes.Release(dev)
+	export.Release(dev)
 	rec, err := s.cat.MediumByName(t.Context(), name)
 	if err != nil {
 		t.Fatal(err)
@@ -122,7 +123,7 @@ func TestReplicasRiseWithNodes(t *testing.T) {
 			}
 			moveDir(t, first.cfg.Disks[0], filepath.Join(testDir(t), "gone"))
 			eventually(t, "node 1 is down", func() bool { return !nodeIsUp(first, 1) })
-			first.volumes.Release(dev)
+			export.Release(dev)
 			rec, err := first.cat.MediumByName(t.Context(), "open")
 			if err != nil {
 				t.Fatal(err)
@@ -131,7 +132,7 @@ func TestReplicasRiseWithNodes(t *testing.T) {
 			for _, name := range []string{"closed", "open"} {
 				dev := open(t, second, name) // This server has nothing in its cache.
 				verify(t, dev, 16)
-				second.volumes.Release(dev)
+				export.Release(dev)
 			}
 			mustStop(t, second) // The server stops while it still has nodes to close its media on.
 		})
@@ -157,7 +158,7 @@ func TestClosedMediumIsCompleted(t *testing.T) {
 		}
 	}
 	inject("kill")
-	s.volumes.Release(dev)
+	export.Release(dev)
 	eventually(t, "closed", func() bool { return s.volumes.CloseID(t.Context(), rec.ID) })
 	if st := statusOf(t, s); !hasProblem(st, "medium-incomplete") {
 		t.Errorf("problems: %v", st.Problems)

@@ -57,7 +57,7 @@ func (r *importRig) medium(mark string, kind byte, fill func(cur string)) (mid, 
 func (r *importRig) importing(name string) func() bool {
 	rec, err := r.primary.cat.MediumByName(r.t.Context(), name)
 	succeeds(r.t)(rec, err)
-	stay, err := r.primary.volumes.Visit(r.t.Context(), rec.Kind, name)
+	stay, err := r.primary.volumes.OpenEngineByName(r.t.Context(), rec.Kind, name)
 	succeeds(r.t)(stay, err)
 	r.t.Cleanup(stay.Leave)
 	return func() bool {
@@ -200,7 +200,7 @@ func TestInterruptedImportIsRolledBack(t *testing.T) {
 	ok(c.MMBackup(sid, mid, ""))
 	redis.want("+OK", "SET key partial")
 	ok(nil, mimeifront.NewBackend(s.env).Lock(t.Context(), "db", name, true))
-	want(t, errorOf(s.volumes.Visit(t.Context(), catalog.KindDB, name)), atoll.ErrBusy)
+	want(t, errorOf(s.volumes.OpenEngineByName(t.Context(), catalog.KindDB, name)), atoll.ErrBusy)
 	mustStop(t, s)
 	s = start(t, cfg, Options{}) // The server has no MiMei sessions, so nothing recovers before the next stop.
 	markImporting(t, s, mid)
@@ -209,7 +209,7 @@ func TestInterruptedImportIsRolledBack(t *testing.T) {
 	s = start(t, cfg, Options{})
 	defer mustStop(t, s)
 	eventually(t, "unlocked", func() bool {
-		stay, err := s.volumes.Visit(t.Context(), catalog.KindDB, name)
+		stay, err := s.volumes.OpenEngineByName(t.Context(), catalog.KindDB, name)
 		if err == nil {
 			stay.Leave()
 		}
@@ -222,7 +222,7 @@ func TestInterruptedImportIsRolledBack(t *testing.T) {
 
 // markImporting puts MiMei's database into the state that it has amid an import.
 func markImporting(t *testing.T, s *Server, mid string) {
-	stay, err := s.volumes.Visit(t.Context(), catalog.KindDB, "mimei/.system")
+	stay, err := s.volumes.OpenEngineByName(t.Context(), catalog.KindDB, "mimei/.system")
 	succeeds(t)(stay, err)
 	defer stay.Leave()
 	succeeds(t)(nil, stay.Engine.(*db.DB).Update(t.Context(), func(tx *db.Tx) error {

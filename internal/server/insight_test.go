@@ -14,8 +14,10 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -68,8 +70,8 @@ func (c *insight) capacity(t *testing.T) {
 	fill(t, dev, 32, true)
 	ok(primary.control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"disk"}}))
 	fill(t, dev, 16, true) // Now only the version has the former 1 MiB, on three nodes.
-	primary.volumes.Release(dev)
-	rec, err := primary.volumes.Find(ctx, "disk")
+	export.Release(dev)
+	rec, err := naming.FindVolume(ctx, primary.cat, "disk")
 	ok(nil, err)
 	eventually(t, "closed", func() bool { return primary.volumes.CloseID(ctx, rec.ID) })
 	closed := time.Now()
@@ -190,7 +192,7 @@ func (c *insight) lossOfAServer(t *testing.T) {
 		t.Errorf("replicas of the clone: %v", r.Nodes)
 	}
 	ok(first.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}))
-	stay, err := c.servers[1].volumes.Visit(ctx, catalog.KindFS, "files")
+	stay, err := c.servers[1].volumes.OpenEngineByName(ctx, catalog.KindFS, "files")
 	ok(nil, err)
 	files := stay.Engine.(*fs.FS).Attach(fs.ClientOptions{})
 	if _, err := files.Lookup(fs.Root, "none"); err == nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/pki"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -77,7 +78,7 @@ func TestJoinNode(t *testing.T) {
 	create(t, second, "disk1", "writethrough")
 	dev := open(t, second, "disk1")
 	fill(t, dev, 20, false)
-	second.volumes.Release(dev)
+	export.Release(dev)
 	c, err := second.control.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "disk1", ReadAll: true})
 	if err != nil || c.CheckedBytes < 2*20<<16 || len(c.Problems)+len(c.Unchecked) > 0 {
 		t.Errorf("check: %v %v", c, err)
@@ -85,19 +86,19 @@ func TestJoinNode(t *testing.T) {
 	mustStop(t, second)
 	dev = open(t, first, "disk1")
 	verify(t, dev, 20)
-	first.volumes.Release(dev)
+	export.Release(dev)
 
 	second = start(t, testConfig(t, dir, join...), Options{})
 	eventually(t, "open at the second", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
 		for _, o := range first.volumes.Handles() {
-			first.volumes.CloseIdle(o, 0)
+			o.CloseIdle(0)
 		}
 		dev, _, err := openExport(ctx, second, "disk1")
 		if err == nil {
 			verify(t, dev, 20)
-			second.volumes.Release(dev)
+			export.Release(dev)
 		}
 		return err == nil
 	})

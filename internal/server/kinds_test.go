@@ -19,7 +19,7 @@ import (
 // counter reads the number that a database, or a version of one, has.
 func counter(t *testing.T, s *Server, name string) (n int64) {
 	t.Helper()
-	stay, err := s.volumes.Visit(t.Context(), catalog.KindDB, name)
+	stay, err := s.volumes.OpenEngineByName(t.Context(), catalog.KindDB, name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func counter(t *testing.T, s *Server, name string) (n int64) {
 // count adds one to the number, times times, and returns when somebody replaced
 // the database.
 func addUp(ctx context.Context, s *Server, name string, times int) error {
-	stay, err := s.volumes.Visit(ctx, catalog.KindDB, name)
+	stay, err := s.volumes.OpenEngineByName(ctx, catalog.KindDB, name)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func TestDatabaseVersions(t *testing.T) {
 	if _, err := b.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "todo@5", Name: "copy"}); err != nil {
 		t.Fatal(err)
 	}
-	stay, err := s.volumes.Visit(ctx, catalog.KindDB, "todo")
+	stay, err := s.volumes.OpenEngineByName(ctx, catalog.KindDB, "todo")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -139,7 +139,7 @@ func TestKindRefusals(t *testing.T) {
 	if _, err := b.ResizeVolume(ctx, "todo", 1<<20, true); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("resize of a database: %v", err)
 	}
-	if _, err := s.volumes.Visit(ctx, catalog.KindFS, "todo"); !errors.Is(err, atoll.ErrInvalid) {
+	if _, err := s.volumes.OpenEngineByName(ctx, catalog.KindFS, "todo"); !errors.Is(err, atoll.ErrInvalid) {
 		t.Errorf("a database as a file system: %v", err)
 	}
 	_, err := b.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: "todo@nope"})
@@ -166,7 +166,7 @@ func TestDatabaseDiff(t *testing.T) {
 		t.Fatal(err)
 	}
 	backup(t, client(t, s), "empty", "todo", "disk1")
-	stay, err := s.volumes.Visit(ctx, catalog.KindDB, "todo")
+	stay, err := s.volumes.OpenEngineByName(ctx, catalog.KindDB, "todo")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 )
 
 // listings checks that every server lists the figures of a medium that is open, idle, or was left without any.
@@ -45,7 +46,7 @@ func (r routing) listings(t *testing.T) {
 	backup(t, c, "v1", name)
 	listed(fmt.Sprint(size/2, 1, true))
 	fill(t, dev, 16, false) // only closing writes these out
-	r.first.volumes.Release(dev)
+	export.Release(dev)
 	id := r.id(t, name)
 	eventually(t, "closed", func() bool { return r.first.volumes.CloseID(ctx, id) })
 	listed(fmt.Sprint(size, 1, false))

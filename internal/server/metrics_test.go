@@ -9,6 +9,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+
+	"github.com/atollstore/atoll/internal/export"
 )
 
 // A running server's metrics have the names and units that dashboards rely on,
@@ -20,7 +22,7 @@ func TestMetrics(t *testing.T) {
 	dev := open(t, s, "disk1")
 	fill(t, dev, 10, true)
 	verify(t, dev, 10)
-	defer s.volumes.Release(dev)
+	defer export.Release(dev)
 	text := ""
 	eventually(t, "health", func() bool {
 		text = get(t, s, "/metrics")

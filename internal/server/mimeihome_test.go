@@ -100,7 +100,7 @@ func TestMiMeiOfMediaElsewhere(t *testing.T) {
 		if _, err := second.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: mid, Kind: string(kind)}); err != nil {
 			t.Fatal(err)
 		}
-		stay, err := second.volumes.Visit(t.Context(), kind, mid)
+		stay, err := second.volumes.OpenEngineByName(t.Context(), kind, mid)
 		if err != nil {
 			t.Fatal(err)
 		}

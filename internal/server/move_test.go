@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -223,7 +224,7 @@ func TestWriteAtTheDead(t *testing.T) {
 			t.Fatal(err)
 		}
 		o, _ := hosted(second, name)
-		return first.nbd.FollowerOf(o.ID)
+		return first.nbd.FollowerOf(o.ID())
 	}
 	busy, idle := follow("busy"), follow("idle")
 	made, idleAt := 0, idle.At.Load()
@@ -254,7 +255,7 @@ func TestWriteAtTheDead(t *testing.T) {
 func takeOver(t *testing.T, by *Server, o *mediaset.Handle) {
 	t.Helper()
 	eventually(t, "the head is changed between two changes by its primary", func() bool {
-		h, err := by.cat.Head(t.Context(), o.ID)
+		h, err := by.cat.Head(t.Context(), o.ID())
 		if err == nil {
 			h.Process, h.Clean = atoll.UUID{}, false
 			_, err = by.cat.SwapHead(t.Context(), h)
@@ -264,7 +265,7 @@ func takeOver(t *testing.T, by *Server, o *mediaset.Handle) {
 		}
 		return err == nil
 	})
-	if _, err := by.cat.Acquire(t.Context(), o.ID, by.session()); err != nil {
+	if _, err := by.cat.Acquire(t.Context(), o.ID(), by.session()); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -282,7 +283,7 @@ func TestMoveRefused(t *testing.T) {
 	want(t, move("nowhere", false), atoll.ErrNotExist)
 	want(t, move("", false), atoll.ErrInvalid)
 	want(t, move(first.session().Process().Host, false), atoll.ErrInvalid) // both are there
-	rec, err := first.volumes.Find(t.Context(), "disk1")
+	rec, err := naming.FindVolume(t.Context(), first.cat, "disk1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -294,7 +295,7 @@ func TestMoveRefused(t *testing.T) {
 	if err := move(second.apiAddr, true); err != nil {
 		t.Errorf("forced: %v", err)
 	}
-	first.volumes.Put(o)
+	o.Release()
 	v, err := c.Volumes.GetVolume(t.Context(), &atollv1.GetVolumeRequest{Name: "disk1"})
 	if err != nil || v.Server != second.apiAddr {
 		t.Errorf("served by %v, %v", v, err)

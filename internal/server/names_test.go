@@ -13,8 +13,10 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/maintenance"
 	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/quota"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -93,7 +95,7 @@ func tree(t *testing.T, s *Server, c *api.Client) {
 	dev := open(t, s, "x/y/v")
 	_, err = c.Names.Rename(ctx, &atollv1.RenameRequest{From: "x/y/v", To: "m/w"})
 	want(t, err, atoll.ErrBusy)
-	s.volumes.Release(dev)
+	export.Release(dev)
 	create(t, s, "m/w", "")
 	_, err = c.Names.Rename(ctx, &atollv1.RenameRequest{From: "x/y/v", To: "m/w"})
 	want(t, err, atoll.ErrExist)
@@ -115,7 +117,7 @@ func trash(t *testing.T, s *Server, c *api.Client) {
 	create(t, s, "t/a", "writethrough")
 	dev := open(t, s, "t/a")
 	put(t, dev, 0, 4096, 5)
-	s.volumes.Release(dev)
+	export.Release(dev)
 	del, err := c.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "t/a"})
 	if err != nil || del.TrashId == "" || time.Until(del.Expires.AsTime()) < 23*time.Hour {
 		t.Fatalf("deleted %v %v", del, err)
@@ -137,7 +139,7 @@ func trash(t *testing.T, s *Server, c *api.Client) {
 	if at(t, dev, 0) != 5 {
 		t.Error("the trash changed the data")
 	}
-	s.volumes.Release(dev)
+	export.Release(dev)
 
 	// Expiry, and early purge of the oldest when room is scarce.
 	soon, later := timestamppb.New(time.Now().Add(time.Hour)), timestamppb.New(time.Now().Add(2*time.Hour))
@@ -244,9 +246,9 @@ func limits(t *testing.T, s *Server, c *api.Client) {
 		t.Fatal(err)
 	}
 	dev := open(t, s, "l")
-	defer s.volumes.Release(dev)
+	defer export.Release(dev)
 	o := s.volumes.Handles()[0]
-	if got := o.Limits.Limits(); got[qos.IOPSTotal].Rate != 5 {
+	if got := quota.Of(o).Throttle().Limits(); got[qos.IOPSTotal].Rate != 5 {
 		t.Errorf("limits after create: %v", got)
 	}
 	l, err := c.Names.SetLimits(ctx, &atollv1.SetLimitsRequest{Name: "l", Limits: &atollv1.Limits{
@@ -255,7 +257,7 @@ func limits(t *testing.T, s *Server, c *api.Client) {
 	if err != nil || l.Iops != nil || l.WriteBytes.GetBurstSeconds() != 3 {
 		t.Errorf("limits %v %v", l, err)
 	}
-	if got := o.Limits.Limits(); got[qos.IOPSTotal].Rate != 0 || got[qos.BPSWrite].Burst != 2<<20 || got[qos.BPSWrite].Length != 3*time.Second {
+	if got := quota.Of(o).Throttle().Limits(); got[qos.IOPSTotal].Rate != 0 || got[qos.BPSWrite].Burst != 2<<20 || got[qos.BPSWrite].Length != 3*time.Second {
 		t.Errorf("live limits: %v", got)
 	}
 	_, err = c.Names.SetLimits(ctx, &atollv1.SetLimitsRequest{Name: "l", Limits: &atollv1.Limits{Iops: &atollv1.Limit{Rate: 5, Burst: 1}}})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/pki"
@@ -46,7 +47,7 @@ func TestControllersComeAndGo(t *testing.T) {
 	second, third := join(first, "gateway"), join(first, "gateway")
 	create(t, second, "disk1", "writethrough")
 	dev := open(t, second, "disk1")
-	defer second.volumes.Release(dev)
+	defer export.Release(dev)
 	write := func() {
 		t.Helper()
 		fill(t, dev, 3, true)
@@ -86,7 +87,7 @@ func TestControllersComeAndGo(t *testing.T) {
 	eventually(t, "one of the two is elected", func() bool { return second.leads() || third.leads() })
 	// It finds its way at the next start, too.
 	addr, cfg := first.cfg.Listen, first.cfg
-	second.volumes.Release(dev)
+	export.Release(dev)
 	mustStop(t, first)
 	if first, err = Start(t.Context(), cfg, Options{Log: testLog(t), Version: "test"}); err != nil {
 		t.Fatalf("start %s again: %v", addr, err)

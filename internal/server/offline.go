@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/disks"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 // offlineStart bounds the start of a server for a check.
@@ -40,7 +41,7 @@ func CheckOffline(ctx context.Context, cfg *Config, o Options, names []string, r
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Stop()) }()
-	media, err := s.volumes.AllMedia(ctx)
+	media, err := naming.AllMedia(ctx, s.cat)
 	if err != nil {
 		return err
 	}

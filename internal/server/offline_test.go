@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -24,7 +25,7 @@ func TestCheckOffline(t *testing.T) {
 	create(t, s, "gone", "writethrough")
 	dev := open(t, s, "disk")
 	fill(t, dev, 64, true)
-	s.volumes.Release(dev)
+	export.Release(dev)
 	if _, err := client(t, s).Volumes.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "gone"}); err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +77,7 @@ func TestCheckOffline(t *testing.T) {
 	cfg = testConfig(t, dir)
 	s = start(t, cfg, Options{})
 	dev = open(t, s, "disk")
-	s.volumes.Release(dev)
+	export.Release(dev)
 	mustStop(t, s)
 }
 

@@ -8,10 +8,11 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/naming"
 	mediasettings "github.com/atollstore/atoll/internal/settings"
 )
 
@@ -20,7 +21,7 @@ func TestRawPages(t *testing.T) {
 	ctx, ok := t.Context(), succeeds(t)
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	visit := func(name string, fn func(*fs.Client) error) error {
-		stay, err := s.volumes.Visit(ctx, catalog.KindFS, name)
+		stay, err := s.volumes.OpenEngineByName(ctx, catalog.KindFS, name)
 		if err != nil {
 			return err
 		}
@@ -36,18 +37,18 @@ func TestRawPages(t *testing.T) {
 	for _, name := range []string{"source", "existing"} {
 		ok(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, Kind: "fs"}))
 		ok(nil, visit(name, func(c *fs.Client) error { _, err := c.Make(fs.Root, name, fs.Make{}); return err }))
-		rec, err := s.volumes.FindAny(ctx, name)
+		rec, err := naming.Find(ctx, s.cat, name)
 		ok(rec, err)
 		recs[name] = rec
 	}
 	ok(s.control.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"source"}}))
-	pages, err := s.volumes.ReadPages(ctx, recs["source"].ID, medium.VersionSpec{Last: true}, 0)
+	pages, err := ingest.ReadPages(ctx, s.volumes, recs["source"].ID, medium.VersionSpec{Last: true}, 0)
 	ok(pages, err)
 	defer pages.Close()
 
-	write := func(rec catalog.Medium, opts mediaset.WriteOptions, damage bool) *mediaset.PageWriter {
+	write := func(rec catalog.Medium, opts ingest.WriteOptions, damage bool) *ingest.PageWriter {
 		t.Helper()
-		w, err := s.volumes.WritePages(ctx, rec, pages.Layout(), opts)
+		w, err := ingest.WritePages(ctx, s.volumes, rec, pages.Layout(), opts)
 		ok(w, err)
 		ok(nil, pages.Changes(ctx, 0, func(off, n int64, _ bool) bool {
 			p := bytes.Repeat([]byte{0xa5}, int(n))
@@ -66,37 +67,37 @@ func TestRawPages(t *testing.T) {
 	crash := func(rec catalog.Medium) {
 		o, err := s.volumes.Acquire(ctx, rec)
 		ok(o, err)
-		s.volumes.Drop(o)
-		s.volumes.Put(o)
-		<-o.Ended
+		o.Drop()
+		o.Release()
+		<-o.Ended()
 	}
 
 	existing := recs["existing"]
-	ok(nil, write(existing, mediaset.WriteOptions{}, false).Abort())
+	ok(nil, write(existing, ingest.WriteOptions{}, false).Abort())
 	ok(nil, has("existing", "existing"))
-	if _, err := write(existing, mediaset.WriteOptions{}, true).Commit(ctx, volume.BackupOptions{}); err == nil {
+	if _, err := write(existing, ingest.WriteOptions{}, true).Commit(ctx, volume.BackupOptions{}); err == nil {
 		t.Error("damaged pages are committed")
 	}
 	ok(nil, has("existing", "existing"))
-	write(existing, mediaset.WriteOptions{}, false)
+	write(existing, ingest.WriteOptions{}, false)
 	crash(existing)
 	ok(nil, has("existing", "existing"))
-	ok(write(existing, mediaset.WriteOptions{}, false).Commit(ctx, volume.BackupOptions{}))
+	ok(write(existing, ingest.WriteOptions{}, false).Commit(ctx, volume.BackupOptions{}))
 	if ok(nil, has("existing", "source")); has("existing", "existing") == nil {
 		t.Error("the former state is still there")
 	}
 
 	fresh := catalog.Medium{Name: "new", Owner: catalog.Root}
-	ok(nil, s.volumes.Incomplete(&fresh, pages.Layout(), "a test"))
+	ok(nil, ingest.Incomplete(s.cat, &fresh, pages.Layout(), "a test"))
 	ok(nil, mediasettings.Create(&fresh, mediasettings.Settings{}, nil))
 	fresh, err = medium.Create(ctx, s.volumes.MediumOptions(), fresh)
 	ok(fresh, err)
-	ok(nil, write(fresh, mediaset.WriteOptions{}, false).Flush(ctx))
+	ok(nil, write(fresh, ingest.WriteOptions{}, false).Flush(ctx))
 	crash(fresh)
 	if err := has("new", "source"); !errors.Is(err, atoll.ErrBusy) {
 		t.Errorf("a client of an incomplete medium: %v", err)
 	}
-	w, err := s.volumes.WritePages(ctx, fresh, pages.Layout(), mediaset.WriteOptions{Resume: true})
+	w, err := ingest.WritePages(ctx, s.volumes, fresh, pages.Layout(), ingest.WriteOptions{Resume: true})
 	ok(w, err)
 	ok(w.Commit(ctx, volume.BackupOptions{}))
 	ok(nil, has("new", "source"))

@@ -8,12 +8,16 @@ import (
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/budget"
 	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/health"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/maintenance"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/mediastats"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/mirror"
 	"github.com/atollstore/atoll/internal/offsite"
+	"github.com/atollstore/atoll/internal/quota"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/service"
 )
@@ -52,18 +56,27 @@ func (s *Server) newDisks() {
 
 // openVolumes makes the set of open media and all that works on it.
 func (s *Server) openVolumes(_, bg context.Context) error {
+	s.stats = mediastats.New(s.reg)
+	s.quotas = quota.New(quota.Options{
+		Catalog: s.cat, Nodes: s.nodes, Session: s.session, Handles: func() []*mediaset.Handle { return s.volumes.Handles() }, Log: s.log,
+	})
 	s.volumes = mediaset.New(mediaset.Options{
-		Catalog: s.cat, Nodes: s.nodes, Session: s.session, Note: s.events.Note, Stopping: s.stopping, Memory: s.memory, Demo: s.opts.Demo,
+		NewQuota: s.quotas.NewAccount, Pool: s.quotas.Pool(), Observer: s.stats,
+		NewExport: func(o *mediaset.Handle) mediaset.Export { return s.exports.NewVolume(o) },
+		Catalog:   s.cat, Nodes: s.nodes, Session: s.session, Note: s.events.Note, Stopping: s.stopping, Memory: s.memory, Demo: s.opts.Demo,
 		Keys: s.keys, Background: s.users, Log: s.log, Registry: s.reg, MediumMetrics: s.metrics.medium, StreamMetrics: s.metrics.stream,
 	})
+	s.exports = export.New(s.volumes, s.cat, s.stats)
+	s.reg.MustRegister(mediastats.Collector(s.volumes))
 	s.onStop(s.volumes.Close)
-	s.wg.Go(func() { s.volumes.Tidy(bg) })
-	s.wg.Go(func() { s.volumes.Tally(bg) })
+	s.wg.Go(func() { ingest.WatchImports(bg, s.volumes, s.exports) })
+	s.wg.Go(func() { s.volumes.Run(bg) })
+	s.wg.Go(func() { s.quotas.Run(bg) })
 	s.onStop(s.neighbours.Close)
 	s.logins = auth.New(s.cat, s.home.Identity)
 	s.wg.Go(func() { s.logins.ReviewGrants(bg) })
 	s.router = route.New(route.Options{
-		Catalog: s.cat, Media: s.volumes, Peers: s.neighbours, Auth: s.logins, Identity: s.home.Identity, Session: s.session, Note: s.events.Note, Log: s.log,
+		Catalog: s.cat, Media: s.volumes, Exports: s.exports, Peers: s.neighbours, Auth: s.logins, Identity: s.home.Identity, Session: s.session, Note: s.events.Note, Log: s.log,
 	})
 	s.onStop(s.router.Close)
 	s.frontends = s.newFrontends()
@@ -78,7 +91,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 		return nil
 	}
 	s.worker = maintenance.New(maintenance.Options{
-		Catalog: s.cat, Nodes: s.nodes, Media: s.volumes, Client: s.router.Client, Versions: s.control.Backend, StepAuthorities: s.membership.StepAuthorities,
+		Catalog: s.cat, Nodes: s.nodes, Media: s.volumes, Quotas: s.quotas, Client: s.router.Client, Versions: s.control.Backend, StepAuthorities: s.membership.StepAuthorities,
 		Leads: s.leads, Note: s.events.Note, Fail: s.fail, Stopping: s.stopping, Log: s.log, Registry: s.reg,
 		Keys: s.keys, RepairFrom: s.cfg.RepairFrom, Level: s.opts.level, Demo: s.opts.Demo,
 	})
@@ -89,7 +102,7 @@ func (s *Server) openVolumes(_, bg context.Context) error {
 		Stopping: s.stopping, Memory: s.memory.Share(budget.Remotes), Background: s.users, Log: s.log,
 	})
 	s.wg.Go(func() { jobs.Run(bg) })
-	s.wg.Go(func() { s.volumes.Weigh(bg, s.opts.weighEvery) })
+	s.wg.Go(func() { s.stats.ReportLoad(bg, s.stopping, s.session, s.opts.weighEvery) })
 	return nil
 }
 
@@ -101,7 +114,8 @@ func (s *Server) newControl() {
 		ExternalEtcd: len(s.cfg.Etcd) > 0, OpenGateways: s.openGateways, Demo: s.opts.Demo,
 	})
 	b := service.New(service.Options{
-		Catalog: s.cat, Media: s.volumes, Router: s.router, Disks: s.disks, Health: s.monitor, Auth: s.logins,
+		Catalog: s.cat, Media: s.volumes, Exports: s.exports, Quotas: s.quotas, Stats: s.stats,
+		Router: s.router, Disks: s.disks, Health: s.monitor, Auth: s.logins,
 		URLs: s.nbd.URLs, Redis: s.redis, Mounts: s.files, Settings: s.cfg.settingMessages, Session: s.session, Note: s.events.Note,
 		Keys: s.keys, KeySource: s.cfg.Key, Stopping: s.stopping, Group: &s.wg, Background: s.users, Log: s.log,
 		Node: s.cfg.has("node"), Gateway: s.cfg.has("gateway"), Replicas: s.cfg.Replicas, RepairFrom: s.cfg.RepairFrom, TrashKeep: s.cfg.TrashKeep,

@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -40,8 +41,8 @@ func TestQuota(t *testing.T) {
 		return q
 	}
 	a, b := open(t, s, "a"), open(t, s, "b")
-	defer s.volumes.Release(a)
-	defer s.volumes.Release(b)
+	defer export.Release(a)
+	defer export.Release(b)
 	const mib = 1 << 20
 	data := bytes.Repeat([]byte{7}, mib)
 	if q := quota(&atollv1.SetQuotaRequest{Name: "a", Bytes: 8 * mib}); q.Bytes != 8*mib || q.UsedBytes > mib {
@@ -77,7 +78,7 @@ func TestQuota(t *testing.T) {
 	// The other volume of the same user has what this one leaves.
 	quota(&atollv1.SetQuotaRequest{User: "alice", Bytes: 30 * mib})
 	for range 2 { // the second knows what the first has told
-		if err := s.volumes.TallyAll(ctx); err != nil {
+		if err := s.quotas.UpdateAll(ctx); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -88,7 +89,7 @@ func TestQuota(t *testing.T) {
 	if _, err := c.Names.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "a", Owner: "root"}); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.volumes.TallyAll(ctx); err != nil {
+	if err := s.quotas.UpdateAll(ctx); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "write after the other volume went to root", func() bool { return b.Write(ctx, nil, data, 50*mib, false) == nil })

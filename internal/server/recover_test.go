@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -84,7 +85,7 @@ func (w *waitingServer) result(t *testing.T) (*Server, error) {
 func writeVolume(t *testing.T, s *Server, name string, pieces int) {
 	t.Helper()
 	dev := open(t, s, name)
-	defer s.volumes.Release(dev)
+	defer export.Release(dev)
 	fill(t, dev, pieces, true)
 }
 
@@ -96,7 +97,7 @@ func awaitVolume(t *testing.T, s *Server, name string, pieces int) {
 		if err != nil {
 			return false
 		}
-		defer s.volumes.Release(dev)
+		defer export.Release(dev)
 		verify(t, dev, pieces)
 		fill(t, dev, pieces, true)
 		return true

@@ -61,7 +61,7 @@ func TestRedisInfoLetsDatabasesClose(t *testing.T) {
 		t.Helper()
 		for _, s := range servers {
 			o, open := hosted(s, "db0")
-			for end := time.Now().Add(2 * time.Minute); open && !s.volumes.CloseID(t.Context(), o.ID); poll(want) {
+			for end := time.Now().Add(2 * time.Minute); open && !s.volumes.CloseID(t.Context(), o.ID()); poll(want) {
 				if time.Now().After(end) {
 					t.Fatal("the database stays open")
 				}

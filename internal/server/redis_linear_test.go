@@ -149,7 +149,7 @@ func TestRedisLinearizable(t *testing.T) {
 	// from reading what is out of date. Writes are fenced whatever the time.
 	h.writes.Store(true)
 	o, _ := hosted(second, "db0")
-	stay, err := second.volumes.Visit(t.Context(), catalog.KindDB, "db0")
+	stay, err := second.volumes.OpenEngineByName(t.Context(), catalog.KindDB, "db0")
 	if err != nil {
 		t.Fatal(err)
 	}

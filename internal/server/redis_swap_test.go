@@ -127,7 +127,7 @@ func TestSwapDatabases(t *testing.T) {
 	version.want("-ERR the name of the selected version now means another database; SELECT it again", "GET k")
 	for _, name := range []string{"db0", "db1"} {
 		rec, err := first.cat.MediumByName(t.Context(), name)
-		if o, ok := hosted(first, name); err != nil || !ok || o.ID != rec.ID {
+		if o, ok := hosted(first, name); err != nil || !ok || o.ID() != rec.ID {
 			t.Errorf("%s is not open under its name at the primary of db0: %v", name, err)
 		}
 	}
@@ -188,7 +188,7 @@ func TestSwapCalledOff(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := s.volumes.SwapNames(ctx, stays[0], stays[1]); !errors.Is(err, context.Canceled) {
+	if err := stays[0].SwapNames(ctx, stays[1]); !errors.Is(err, context.Canceled) {
 		t.Errorf("the swap has ended with %v", err)
 	}
 	dialRedis(t, s).want("0", "GET k")

@@ -14,9 +14,10 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/host"
-	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -71,7 +72,7 @@ func same(t *testing.T, dev nbd.Device, n int, seed uint64) {
 // recode has everything of a volume brought into the form of its policy now.
 func recode(t *testing.T, s *Server, name string) {
 	t.Helper()
-	rec, err := s.volumes.Find(t.Context(), name)
+	rec, err := naming.FindVolume(t.Context(), s.cat, name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,12 +80,12 @@ func recode(t *testing.T, s *Server, name string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer s.volumes.Put(o)
-	if err := errors.Join(o.Volume.Flush(t.Context()), o.Medium.Roll(t.Context(), catalog.Hot), o.Volume.Checkpoint(t.Context()), o.Medium.Roll(t.Context(), catalog.Bulk)); err != nil {
+	defer o.Release()
+	if err := errors.Join(o.Volume().Flush(t.Context()), o.Medium().Roll(t.Context(), catalog.Hot), o.Volume().Checkpoint(t.Context()), o.Medium().Roll(t.Context(), catalog.Bulk)); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "brought into form", func() bool {
-		o.Volume.Reclaim()
+		o.Volume().Reclaim()
 		return !o.Recoding()
 	})
 }
@@ -116,10 +117,10 @@ func TestCodedVolume(t *testing.T) {
 		t.Fatalf("%v, %v", v, err)
 	}
 	dev := open(t, s, "cold")
-	defer s.volumes.Release(dev)
+	defer export.Release(dev)
 	noise(t, dev, size, 1)
 	recode(t, s, "cold")
-	rec, err := s.volumes.Find(t.Context(), "cold")
+	rec, err := naming.FindVolume(t.Context(), s.cat, "cold")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -204,13 +205,14 @@ func TestCodedSpeed(t *testing.T) {
 		t.Fatal(err)
 	}
 	reads := func(what string) {
-		s.volumes.Release(dev) // with what it has in memory
-		rec, err := s.volumes.Find(t.Context(), "v")
+		export.Release(dev) // with what it has in memory
+		rec, err := naming.FindVolume(t.Context(), s.cat, "v")
 		if err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "closed", func() bool { return s.volumes.CloseID(t.Context(), rec.ID) })
-		s.volumes.Cache = volume.NewCache(16 << 20)
+		s.volumes.VolumeOptions(rec.ID).Cache.Resize(0)
+		s.volumes.VolumeOptions(rec.ID).Cache.Resize(16 << 20)
 		dev = open(t, s, "v")
 		p := make([]byte, 1<<20)
 		begun := time.Now()
@@ -253,5 +255,5 @@ func TestCodedSpeed(t *testing.T) {
 	}
 	reads("without two nodes")
 	reads("without two nodes, again")
-	s.volumes.Release(dev)
+	export.Release(dev)
 }

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -20,8 +22,8 @@ func TestRemovalBesideBriefUse(t *testing.T) {
 	for i := range 20 {
 		name := fmt.Sprint("disk", i)
 		create(t, s, name, "")
-		s.volumes.Release(open(t, s, name))
-		rec, err := s.volumes.Find(ctx, name)
+		export.Release(open(t, s, name))
+		rec, err := naming.FindVolume(ctx, s.cat, name)
 		want(t, err, nil)
 		removing, removed := context.WithCancel(ctx)
 		var user sync.WaitGroup
@@ -31,7 +33,7 @@ func TestRemovalBesideBriefUse(t *testing.T) {
 			}
 			if o, err := s.volumes.Acquire(ctx, rec); err == nil {
 				t.Errorf("%s was opened during its removal", name)
-				s.volumes.Put(o)
+				o.Release()
 			}
 		})
 		if i%2 == 0 {
@@ -55,10 +57,10 @@ func TestMetricsOfTrashedNamesake(t *testing.T) {
 	_, err := s.control.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "disk"})
 	want(t, err, nil)
 	create(t, s, "disk", "")
-	defer s.volumes.Release(open(t, s, "disk"))
+	defer export.Release(open(t, s, "disk"))
 	trash, err := s.cat.Trashed(ctx, 0, 0)
 	want(t, err, nil)
-	want(t, s.volumes.Visiting(ctx, trash[0], time.Minute, func(context.Context, *mediaset.Handle) error {
+	want(t, s.volumes.Borrow(ctx, trash[0], time.Minute, func(context.Context, *mediaset.Handle) error {
 		_, err := s.Metrics().Gather()
 		return err
 	}), nil)

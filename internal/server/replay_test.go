@@ -22,10 +22,10 @@ func loseCache(t *testing.T, primary *Server, name string) {
 	if !ok {
 		t.Fatalf("%s is not open at its primary", name)
 	}
-	o.Medium.Doubt()
-	o.Volume.Abort()
-	primary.volumes.Drop(o)
-	<-o.Ended
+	o.Medium().Doubt()
+	o.Volume().Abort()
+	o.Drop()
+	<-o.Ended()
 }
 
 // openAt makes a server a volume's primary, also while a gateway is taking it over.

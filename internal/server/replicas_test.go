@@ -6,6 +6,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/health"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -42,7 +43,7 @@ func TestUnusedCodesAreForgotten(t *testing.T) {
 	eventually(t, "the deleted medium's code is forgotten", func() bool { return !listed(deleted) })
 
 	dev := open(t, s, "changed")
-	defer s.volumes.Release(dev)
+	defer export.Release(dev)
 	noise(t, dev, 24, 1)
 	recode(t, s, "changed")
 	inject := func(fault string) {

@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/files"
 	mimeifront "github.com/atollstore/atoll/internal/frontend/mimei"
 	"github.com/atollstore/atoll/internal/gateway/mimei"
@@ -85,7 +86,7 @@ func (r routing) filesAfterHandover(t *testing.T) {
 	resp, err := client(t, r.first).Do(api.Forwarding(ctx), http.MethodPut, files.Address("photos", "a"), nil, strings.NewReader("late"), 4)
 	ok(resp, err)
 	ok(nil, resp.Body.Close())
-	if text := get(t, r.second, files.Address("photos", "a")); text != "late" || r.first.volumes.Owns(r.id(t, "photos")) {
+	if text := get(t, r.second, files.Address("photos", "a")); text != "late" || r.first.volumes.IsPrimary(r.id(t, "photos")) {
 		t.Errorf("the file has %q, or the file system has come back", text)
 	}
 }
@@ -132,7 +133,7 @@ func (r routing) privateMetrics(t *testing.T) {
 		name := "shown-" + s.session().ID().String()
 		create(t, s, name, "writethrough")
 		dev := open(t, s, name)
-		defer s.volumes.Release(dev)
+		defer export.Release(dev)
 		q, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.APIAddr()+"/metrics", nil)
 		resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(q)
 		succeeds(t)(resp, err)

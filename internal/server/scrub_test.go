@@ -8,6 +8,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -26,7 +27,7 @@ func TestScrubRepairs(t *testing.T) {
 		}
 		dev := open(t, s, name)
 		noise(t, dev, 16, 1)
-		s.volumes.Release(dev)
+		export.Release(dev)
 	}
 	recode(t, s, "cold")
 	for _, id := range []atoll.NodeID{1, 2} {

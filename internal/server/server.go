@@ -24,6 +24,7 @@ import (
 	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/discovery"
 	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/frontend"
 	filesfront "github.com/atollstore/atoll/internal/frontend/files"
 	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
@@ -34,10 +35,12 @@ import (
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/maintenance"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/mediastats"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/node"
 	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/quota"
 	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/stream"
@@ -97,6 +100,9 @@ type Server struct {
 	users      *qos.Background // what users wait for, and what is left for other work
 	disks      *disks.Set
 	volumes    *mediaset.Set
+	quotas     *quota.Service
+	exports    *export.Service
+	stats      *mediastats.Stats
 	router     *route.Router
 	logins     *auth.Service
 	monitor    *health.Monitor
@@ -420,6 +426,7 @@ func (s *Server) watchSession(bg context.Context) {
 		}
 		s.log.Warn("session lost; registering this server again")
 		s.volumes.DropViews()
+		s.exports.DisconnectVersions()
 		for try := time.Duration(1); ; try = min(2*try, 20) {
 			err := s.openSession(bg, bg)
 			if err == nil {

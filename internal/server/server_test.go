@@ -17,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -29,7 +30,7 @@ func TestServerRestart(t *testing.T) {
 	create(t, s, "disk1", "writeback")
 	dev := open(t, s, "disk1")
 	fill(t, dev, 40, false)
-	s.volumes.Release(dev)
+	export.Release(dev)
 	cluster := s.cluster.ID
 	if text := get(t, s, "/healthz"); !strings.Contains(text, "ok") {
 		t.Errorf("healthz says %q", text)
@@ -45,7 +46,7 @@ func TestServerRestart(t *testing.T) {
 	}
 	dev = open(t, s, "disk1")
 	verify(t, dev, 40)
-	s.volumes.Release(dev)
+	export.Release(dev)
 	if n := len(s.cat.State().Nodes); n != 3 {
 		t.Errorf("%d nodes", n)
 	}
@@ -130,17 +131,17 @@ func TestVolumesShareCloseReopen(t *testing.T) {
 	if one != two {
 		t.Error("two users have two devices")
 	}
-	if info, err := s.volumes.Stat(t.Context(), ""); err != nil || info.Size != one.Size() {
+	if info, err := s.exports.Stat(t.Context(), ""); err != nil || info.Size != one.Size() {
 		t.Errorf("the empty name is not the only volume: %+v, %v", info, err)
 	}
 	fill(t, one, 4, false)
 	o := s.volumes.Handles()[0]
-	s.volumes.Release(one)
-	if s.volumes.CloseIdle(o, 0) {
+	export.Release(one)
+	if o.CloseIdle(0) {
 		t.Error("closed while in use")
 	}
-	s.volumes.Release(two)
-	if s.volumes.CloseIdle(o, time.Hour) || !s.volumes.CloseIdle(o, 0) || len(s.volumes.Handles()) != 0 {
+	export.Release(two)
+	if o.CloseIdle(time.Hour) || !o.CloseIdle(0) || len(s.volumes.Handles()) != 0 {
 		t.Error("not closed when idle")
 	}
 
@@ -156,10 +157,10 @@ func TestVolumesShareCloseReopen(t *testing.T) {
 	if again := open(t, s, "disk1"); again != dev {
 		t.Error("opened anew although nobody took it over")
 	} else {
-		s.volumes.Release(again)
+		export.Release(again)
 	}
 	takeAway(t, s, "disk1")
-	s.volumes.Release(dev)
+	export.Release(dev)
 	eventually(t, "serving again", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		defer cancel()
@@ -167,7 +168,7 @@ func TestVolumesShareCloseReopen(t *testing.T) {
 		if err != nil {
 			return false
 		}
-		defer s.volumes.Release(again)
+		defer export.Release(again)
 		p := make([]byte, 4096)
 		return again != dev && again.Read(ctx, p, 0) == nil && p[0] == 1
 	})
@@ -196,15 +197,15 @@ func TestVolumesReopenWhileClosing(t *testing.T) {
 		dev := open(t, s, "disk1")
 		put(t, dev, int64(round)<<12, 4096, byte(round+1))
 		o := s.volumes.Handles()[0]
-		s.volumes.Release(dev)
+		export.Release(dev)
 		var wg sync.WaitGroup
 		wg.Go(func() {
-			if !s.volumes.CloseIdle(o, 0) {
+			if !o.CloseIdle(0) {
 				t.Log("opened before it was closed")
 			}
 		})
 		if round%2 == 0 {
-			eventually(t, "closing", func() bool { return !s.volumes.Has(o.ID) })
+			eventually(t, "closing", func() bool { return !s.volumes.Has(o.ID()) })
 		}
 		dev = open(t, s, "disk1")
 		for n := range round + 1 {
@@ -213,7 +214,7 @@ func TestVolumesReopenWhileClosing(t *testing.T) {
 			}
 		}
 		wg.Wait()
-		s.volumes.Release(dev)
+		export.Release(dev)
 	}
 }
 
@@ -254,7 +255,7 @@ func TestVolumeRefusals(t *testing.T) {
 	if _, err := b.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "disk1", DryRun: false}); !errors.Is(err, atoll.ErrBusy) {
 		t.Errorf("delete while in use: %v", err)
 	}
-	s.volumes.Release(dev)
+	export.Release(dev)
 	if _, err := b.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "disk1", DryRun: true}); err != nil {
 		t.Errorf("dry run: %v", err)
 	}
@@ -294,7 +295,7 @@ func TestCheckRepairs(t *testing.T) {
 	create(t, s, "disk1", "writethrough")
 	dev := open(t, s, "disk1")
 	fill(t, dev, 200, false)
-	s.volumes.Release(dev)
+	export.Release(dev)
 	if _, err := b.Inject(t.Context(), 2, "corrupt", 0); err != nil {
 		t.Fatal(err)
 	}

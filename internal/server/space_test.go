@@ -8,6 +8,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -27,22 +28,22 @@ func TestWriterGetsSpaceOfClosedVolume(t *testing.T) {
 	dev := open(t, s, "closed")
 	o, data := s.volumes.Handles()[0], bytes.Repeat([]byte{1}, 1<<20)
 	for i := range int64(48) {
-		if err := o.Volume.Write(ctx, nil, data, i<<20, true); err != nil {
+		if err := o.Volume().Write(ctx, nil, data, i<<20, true); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for i := range int64(48) { // This discards 18 MiB, too little of each segment to start a compaction.
-		if err := o.Volume.Discard(ctx, i<<20, 384<<10, false); err != nil {
+		if err := o.Volume().Discard(ctx, i<<20, 384<<10, false); err != nil {
 			t.Fatal(err)
 		}
 	}
-	s.volumes.Release(dev)
-	s.volumes.CloseIdle(o, 0)
+	export.Release(dev)
+	o.CloseIdle(0)
 	eventually(t, "the garbage is reported", func() bool { return s.cat.State().SpaceUse().Reclaimable >= 3*10<<20 })
 
-	defer s.volumes.Release(open(t, s, "writer"))
+	defer export.Release(open(t, s, "writer"))
 	all := s.volumes.Handles() // the closed one may be open again, for reclaim
-	vol, written := all[slices.IndexFunc(all, func(w *mediaset.Handle) bool { return w.ID != o.ID })].Volume, int64(0)
+	vol, written := all[slices.IndexFunc(all, func(w *mediaset.Handle) bool { return w.ID() != o.ID() })].Volume(), int64(0)
 	for ; ; written += 1 << 20 {
 		if err := vol.Write(ctx, nil, data, written, true); errors.Is(err, atoll.ErrNoSpace) {
 			break

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/kv"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -46,7 +47,7 @@ func TestStopPausedNodes(t *testing.T) {
 			s = start(t, testConfig(t, dir), Options{})
 			dev = open(t, s, "disk1")
 			verify(t, dev, 20)
-			s.volumes.Release(dev)
+			export.Release(dev)
 			mustStop(t, s)
 		})
 	}
@@ -80,7 +81,7 @@ func TestStopCatalogGone(t *testing.T) {
 			go func() {
 				defer close(opened)
 				if dev, _, err := openExport(context.Background(), s, "disk2"); err == nil {
-					s.volumes.Release(dev)
+					export.Release(dev)
 				}
 			}()
 			stop(t, s, stopLimit)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -131,7 +132,7 @@ func (w *stormer) write(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	defer w.s.volumes.Release(dev)
+	defer export.Release(dev)
 	p := make([]byte, atoll.BlockSize)
 	if err := dev.Read(ctx, p, 0); err != nil || dev.ReadOnly() {
 		return err

@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/maintenance"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/tiertest"
@@ -44,7 +45,7 @@ func TestDeletedParentKeepsWhatClonesNeed(t *testing.T) {
 			backup(t, c, string(rune('a'+i)), "disk")
 		}
 	}
-	s.volumes.Release(dev)
+	export.Release(dev)
 	protect := true
 	if _, err := c.Versions.UpdateVersion(ctx, &atollv1.UpdateVersionRequest{Name: "disk@c", Protected: &protect}); err != nil {
 		t.Fatal(err)
@@ -80,7 +81,7 @@ func TestDeletedParentKeepsWhatClonesNeed(t *testing.T) {
 	if at(t, dev, 0) != 'd' || at(t, dev, part-4096) != 'd' {
 		t.Error("the clone lost its parent's data")
 	}
-	s.volumes.Release(dev)
+	export.Release(dev)
 
 	del := func(name string) {
 		t.Helper()
@@ -98,7 +99,7 @@ func TestDeletedParentKeepsWhatClonesNeed(t *testing.T) {
 	if at(t, dev, 0) != 'b' || at(t, dev, part-4096) != 'b' {
 		t.Error("the clone lost its parent's data")
 	}
-	s.volumes.Release(dev)
+	export.Release(dev)
 	del("clone-b")
 	eventually(t, "all of it gone", func() bool { return len(keptMedia(t, c)) == 0 })
 }
@@ -111,13 +112,13 @@ func opened(t *testing.T, s *Server, rec catalog.Medium, fn func(*mediaset.Handl
 		t.Fatal(err)
 	}
 	fn(o)
-	s.volumes.Put(o)
-	s.volumes.CloseIdle(o, 0)
+	o.Release()
+	o.CloseIdle(0)
 }
 
 func versionsOf(t *testing.T, s *Server, rec catalog.Medium) (n int) {
 	rec.Name = "old one"
-	opened(t, s, rec, func(o *mediaset.Handle) { n = len(o.Volume.Versions()) })
+	opened(t, s, rec, func(o *mediaset.Handle) { n = len(o.Volume().Versions()) })
 	return n
 }
 
@@ -127,14 +128,14 @@ func holds(t *testing.T, s *Server, rec catalog.Medium, versions int, bytes int6
 	t.Helper()
 	rec.Name = "old one"
 	opened(t, s, rec, func(o *mediaset.Handle) {
-		live := o.Medium.Stats().Live
-		if n := len(o.Volume.Versions()); n != versions || live < bytes || live > bytes+bytes/4 {
+		live := o.Medium().Stats().Live
+		if n := len(o.Volume().Versions()); n != versions || live < bytes || live > bytes+bytes/4 {
 			t.Errorf("%d versions and %d bytes are live, want %d and %d", n, live, versions, bytes)
 		}
-		if n := o.Volume.Stats().MappedBlocks; n != 0 {
+		if n := o.Volume().Stats().MappedBlocks; n != 0 {
 			t.Errorf("the present state still has %d blocks", n)
 		}
-		if err := o.Volume.Check(t.Context()); err != nil {
+		if err := o.Volume().Check(t.Context()); err != nil {
 			t.Error(err)
 		}
 	})
@@ -154,12 +155,12 @@ func TestCareForClosedVolumes(t *testing.T) {
 		}
 	}
 	o := s.volumes.Handles()[0]
-	id := o.ID
-	s.volumes.Release(dev)
-	if err := o.Volume.Checkpoint(t.Context()); err != nil {
+	id := o.ID()
+	export.Release(dev)
+	if err := o.Volume().Checkpoint(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	s.volumes.CloseIdle(o, 0)
+	o.CloseIdle(0)
 	td := maintenance.NewTender(s.worker)
 	for range 10 {
 		if err := td.CareFor(t.Context(), time.Now(), maintenance.Tight); err != nil {
@@ -177,8 +178,8 @@ func TestCareForClosedVolumes(t *testing.T) {
 		t.Fatal(err)
 	}
 	opened(t, s, rec, func(o *mediaset.Handle) {
-		if n := len(o.Medium.Victims(1)); n > 0 || o.Medium.Stats().Taken > 4*atoll.SegmentBlocks*atoll.BlockSize {
-			t.Errorf("%d victims left, %d bytes taken", n, o.Medium.Stats().Taken)
+		if n := len(o.Medium().Victims(1)); n > 0 || o.Medium().Stats().Taken > 4*atoll.SegmentBlocks*atoll.BlockSize {
+			t.Errorf("%d victims left, %d bytes taken", n, o.Medium().Stats().Taken)
 		}
 	})
 	before := td.Cared[id]

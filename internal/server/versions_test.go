@@ -15,8 +15,11 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/ingest"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/service"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -93,7 +96,7 @@ func TestVersions(t *testing.T) {
 	ctx := t.Context()
 	create(t, s, "dir/disk1", "writeback")
 	dev := open(t, s, "dir/disk1")
-	defer s.volumes.Release(dev)
+	defer export.Release(dev)
 	put(t, dev, 0, 64<<10, 1)
 	one := backup(t, c, "one", "dir/disk1")[0]
 	if one.Number == 0 || one.Name != "one" || !one.Last || one.SizeBytes != 64<<20 || one.Medium != "dir/disk1" {
@@ -123,11 +126,11 @@ func TestVersions(t *testing.T) {
 	if err != nil || again != view {
 		t.Errorf("two users have two devices of one version, %v", err)
 	}
-	s.volumes.Release(again)
+	export.Release(again)
 	if at(t, view, 8<<10) != 1 || at(t, dev, 8<<10) != 2 {
 		t.Error("the version is not what was")
 	}
-	names, err := s.volumes.Contexts(ctx, "dir/disk1")
+	names, err := s.exports.Contexts(ctx, "dir/disk1")
 	if err != nil || !slices.Equal(names, []string{nbd.ContextDepth, nbd.SinceContext("one"), nbd.SinceContext("2")}) {
 		t.Errorf("contexts %v %v", names, err)
 	}
@@ -139,11 +142,11 @@ func TestVersions(t *testing.T) {
 	if err != nil || strings.Join(dirty, " ") != "1:1 1:0 1:1 13:0" {
 		t.Errorf("dirty %v %v", dirty, err)
 	}
-	list, err := s.volumes.Exports(ctx, func(catalog.Medium) bool { return true })
+	list, err := s.exports.List(ctx, func(catalog.Medium) bool { return true })
 	if err != nil || len(list) != 3 || list[1].Name != "dir/disk1@one" || list[2].Name != "dir/disk1@2" || !strings.Contains(list[0].Description, "2 snapshots") {
 		t.Errorf("exports %+v %v", list, err)
 	}
-	if _, err := s.volumes.Stat(ctx, "dir/disk1@one"); err != nil {
+	if _, err := s.exports.Stat(ctx, "dir/disk1@one"); err != nil {
 		t.Error(err)
 	}
 	if _, _, err := openExport(ctx, s, "dir/disk1@nine"); !errors.Is(err, atoll.ErrNotExist) {
@@ -158,7 +161,7 @@ func TestVersions(t *testing.T) {
 	if at(t, view, 8<<10) != 1 {
 		t.Error("the view changed with the deletion of its version")
 	}
-	s.volumes.Release(view)
+	export.Release(view)
 	if _, _, err := openExport(ctx, s, "dir/disk1@uno"); !errors.Is(err, atoll.ErrNotExist) {
 		t.Errorf("deleted version: %v", err)
 	}
@@ -204,7 +207,7 @@ func changes(t *testing.T, s *Server, c *api.Client, one, two *atollv1.Version) 
 	if at(t, dev, 8<<10) != 1 || at(t, dev, 1<<20) != 0 {
 		t.Error("the volume is not what it was")
 	}
-	s.volumes.Release(dev)
+	export.Release(dev)
 	l, err := c.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "dir/disk1", Exact: true})
 	if err != nil || len(l.Versions) != 3 || l.CurParent != one.Number || l.Release != one.Number || l.Last != two.Number {
 		t.Fatalf("listed %v %v", l, err)
@@ -232,7 +235,7 @@ func TestClones(t *testing.T) {
 		create(t, s, name, "writethrough")
 		dev := open(t, s, name)
 		put(t, dev, 0, 1<<20, name[0])
-		s.volumes.Release(dev)
+		export.Release(dev)
 	}
 	group := backup(t, c, "base", "a", "b")
 	if len(group) != 2 || group[0].Group == "" || group[0].Group != group[1].Group {
@@ -264,7 +267,7 @@ func TestClones(t *testing.T) {
 	if at(t, dev, 0) != 'a' || at(t, dev, 4096) != 'x' {
 		t.Error("the clone is wrong")
 	}
-	s.volumes.Release(dev)
+	export.Release(dev)
 	clone("clones/one", "clones/two") // makes a version for itself
 	kids, err := c.Versions.ListChildren(ctx, &atollv1.ListChildrenRequest{Name: "a@base", Descendants: true})
 	if err != nil || len(kids.Children) != 2 || kids.Children[0].Name != "clones/one" || kids.Children[1].Name != "clones/two" {
@@ -285,13 +288,13 @@ func TestClones(t *testing.T) {
 		}
 	}
 	for _, o := range s.volumes.Handles() {
-		s.volumes.CloseIdle(o, 0)
+		o.CloseIdle(0)
 	}
 	dev = open(t, s, "clones/two")
 	if at(t, dev, 0) != 'a' || at(t, dev, 4096) != 'x' || at(t, dev, 1<<20) != 0 {
 		t.Error("the clone lost its parents' data")
 	}
-	s.volumes.Release(dev)
+	export.Release(dev)
 
 	task, err := c.Versions.Flatten(ctx, &atollv1.FlattenRequest{Name: "clones/two"})
 	if err != nil {
@@ -314,7 +317,7 @@ func TestClones(t *testing.T) {
 		return err == nil && len(left) == 0
 	})
 	dev = open(t, s, "clones/two")
-	defer s.volumes.Release(dev)
+	defer export.Release(dev)
 	if at(t, dev, 0) != 'a' || at(t, dev, 4096) != 'x' {
 		t.Error("flattening changed the clone")
 	}
@@ -338,7 +341,7 @@ func TestImports(t *testing.T) {
 	_, err := begin()
 	want(t, err, atoll.ErrBusy) // dev is open
 	put(t, dev, 0, 4096, 9)
-	s.volumes.Release(dev)
+	export.Release(dev)
 	_, err = begin()
 	want(t, err, atoll.ErrConflict)
 	if hint := api.Hint(err); !strings.Contains(hint, "restore") {
@@ -364,7 +367,7 @@ func TestImports(t *testing.T) {
 	unchanged := func(s *Server) {
 		t.Helper()
 		dev := open(t, s, "disk1")
-		defer s.volumes.Release(dev)
+		defer export.Release(dev)
 		if at(t, dev, 4096) != 1 || dev.Size() != 64<<20 {
 			t.Errorf("after an import that was taken back: %d, %d bytes", at(t, dev, 4096), dev.Size())
 		}
@@ -393,7 +396,7 @@ func TestImports(t *testing.T) {
 	if _, err := c.Versions.KeepImport(ctx, &atollv1.KeepImportRequest{Medium: "disk1", ImportId: im.ImportId}); err != nil {
 		t.Error(err)
 	}
-	s.volumes.Release(dev)
+	export.Release(dev)
 	if _, err := c.Versions.AbortImport(ctx, &atollv1.AbortImportRequest{Medium: "disk1", ImportId: im.ImportId}); err != nil {
 		t.Fatal(err)
 	}
@@ -402,16 +405,16 @@ func TestImports(t *testing.T) {
 	unchanged(s)
 
 	_, dev = stage() // silence
-	s.volumes.Release(dev)
-	s.volumes.ExpireImports(time.Hour)
+	export.Release(dev)
+	ingest.ExpireImports(s.volumes, s.exports, time.Hour)
 	if _, err := begin(); !errors.Is(err, atoll.ErrBusy) {
 		t.Errorf("an import that is young was taken back: %v", err)
 	}
-	s.volumes.ExpireImports(0)
+	ingest.ExpireImports(s.volumes, s.exports, 0)
 	unchanged(s)
 
 	_, dev = stage() // a restart
-	s.volumes.Release(dev)
+	export.Release(dev)
 	mustStop(t, s)
 	s = start(t, testConfig(t, dir), Options{})
 	defer func() { mustStop(t, s) }()
@@ -419,7 +422,7 @@ func TestImports(t *testing.T) {
 	unchanged(s)
 
 	im, dev = stage()
-	s.volumes.Release(dev)
+	export.Release(dev)
 	v, err := c.Versions.CommitImport(ctx, &atollv1.CommitImportRequest{Medium: "disk1", ImportId: im.ImportId, To: "next", Properties: map[string]string{"size": "1"}})
 	if err != nil || v.Name != "next" || v.Parent == base.Number || v.Properties["size"] != "1" || v.SizeBytes != 128<<20 {
 		t.Fatalf("committed %v %v", v, err)
@@ -428,7 +431,7 @@ func TestImports(t *testing.T) {
 	if at(t, dev, 4096) != 7 || at(t, dev, 100<<20) != 8 || dev.Size() != 128<<20 {
 		t.Error("the import is not there")
 	}
-	s.volumes.Release(dev)
+	export.Release(dev)
 	_, err = begin()
 	want(t, err, atoll.ErrExist) // "next" is there
 	committed(t, s)
@@ -443,27 +446,27 @@ func committed(t *testing.T, s *Server) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	disk, err := s.volumes.Find(ctx, "disk1")
+	disk, err := naming.FindVolume(ctx, s.cat, "disk1")
 	if err != nil {
 		t.Fatal(err)
 	}
-	o, im, err := s.volumes.FindImport(disk.ID, r.ImportId, true)
+	im, err := ingest.FindImport(s.volumes, disk.ID, r.ImportId, true)
 	if err != nil {
 		t.Fatal(err)
 	}
-	put(t, o.Dev, 0, 4096, 33)
-	resp, err := im.Seal(ctx, &atollv1.CommitImportRequest{To: "third"})
+	o := im.Handle()
+	put(t, export.Of(o).Device(), 0, 4096, 33)
+	resp, err := ingest.Seal(ctx, im, &atollv1.CommitImportRequest{To: "third"})
 	if err != nil || resp.Name != "third" {
 		t.Fatal(resp, err)
 	}
-	s.volumes.Put(o)
-	s.volumes.Drop(o) // It is closed as after a loss of the lease.
+	o.Drop() // It is closed as after a loss of the lease.
 	dev := open(t, s, "disk1")
-	defer s.volumes.Release(dev)
+	defer export.Release(dev)
 	if at(t, dev, 0) != 33 {
 		t.Error("a committed import was taken back")
 	}
-	rec, err := s.volumes.Find(context.WithoutCancel(ctx), "disk1")
+	rec, err := naming.FindVolume(context.WithoutCancel(ctx), s.cat, "disk1")
 	if err != nil || rec.Props["atoll.staging"] != "" {
 		t.Errorf("the note stays: %v %v", rec.Props, err)
 	}
@@ -482,7 +485,7 @@ func TestVersionsSessionLost(t *testing.T) {
 	dev := open(t, s, "disk1")
 	put(t, dev, 0, 8192, 1)
 	backup(t, c, "one", "disk1")
-	s.volumes.Release(dev)
+	export.Release(dev)
 	im, err := c.Versions.BeginImport(ctx, &atollv1.BeginImportRequest{Name: "disk1", From: "one"})
 	if err != nil {
 		t.Fatal(err)
@@ -502,18 +505,18 @@ func TestVersionsSessionLost(t *testing.T) {
 		if err != nil {
 			return false
 		}
-		defer s.volumes.Release(again)
+		defer export.Release(again)
 		dev, _, err := openExport(ctx, s, "disk1")
 		if err != nil {
 			return false
 		}
-		defer s.volumes.Release(dev)
+		defer export.Release(dev)
 		return again != view && at(t, again, 0) == 1 && at(t, dev, 0) == 1
 	})
 	_, err = c.Versions.CommitImport(ctx, &atollv1.CommitImportRequest{Medium: "disk1", ImportId: im.ImportId})
 	want(t, err, atoll.ErrNotExist)
-	s.volumes.Release(staged)
-	s.volumes.Release(view)
+	export.Release(staged)
+	export.Release(view)
 }
 
 // An import is taken back while its client still writes, over the real protocol:
@@ -527,7 +530,7 @@ func TestImportAbortUnderWrites(t *testing.T) {
 	dev := open(t, s, "disk1")
 	put(t, dev, 0, 1<<20, 1)
 	backup(t, c, "one", "disk1")
-	s.volumes.Release(dev)
+	export.Release(dev)
 	for round := range 3 {
 		im, err := c.Versions.BeginImport(ctx, &atollv1.BeginImportRequest{Name: "disk1", From: "one"})
 		if err != nil {
@@ -556,7 +559,7 @@ func TestImportAbortUnderWrites(t *testing.T) {
 			<-started
 		}
 		if round == 2 { // or the volume is lost meanwhile
-			s.volumes.Drop(s.volumes.Handles()[0])
+			s.volumes.Handles()[0].Drop()
 		} else if _, err := c.Versions.AbortImport(ctx, &atollv1.AbortImportRequest{Medium: "disk1", ImportId: im.ImportId}); err != nil {
 			t.Fatal(err)
 		}
@@ -573,7 +576,7 @@ func TestImportAbortUnderWrites(t *testing.T) {
 		wg.Wait()
 		check()
 		_ = importer.Close()
-		s.volumes.Release(dev)
+		export.Release(dev)
 	}
 	if r, err := s.control.CheckVolume(ctx, &atollv1.CheckVolumeRequest{Name: "disk1"}); err != nil || len(r.Problems)+len(r.Unchecked) > 0 {
 		t.Errorf("check: %v %v", r, err)

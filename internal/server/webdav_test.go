@@ -25,7 +25,7 @@ const davLock = `<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><lock
 func (a *apart) openShare(t *testing.T) *mediaset.EngineHandle {
 	ok := succeeds(t)
 	ok(a.root.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "hers/dav", Kind: "fs", Owner: "alice"}))
-	stay, err := a.primary.volumes.Visit(t.Context(), catalog.KindFS, "hers/dav")
+	stay, err := a.primary.volumes.OpenEngineByName(t.Context(), catalog.KindFS, "hers/dav")
 	ok(stay, err)
 	return stay
 }

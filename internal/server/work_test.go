@@ -32,7 +32,7 @@ func TestBusyServer(t *testing.T) {
 		if !ok {
 			t.Fatalf("%s is not open where it was asked for", name)
 		}
-		o.Work.Store(work)
+		o.SetWork(work)
 	}
 	tell(first, 20000)
 	create(t, first, "late", "writeback")

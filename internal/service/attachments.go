@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/mediaset"
 )
 
@@ -36,10 +37,10 @@ func (b *Backend) attachVolumeHere(ctx context.Context, rec catalog.Medium, r *a
 	if r.Host == "" || max(len(r.Host), len(r.Slot)) > maxAttachmentText || strings.ContainsFunc(r.Host+r.Slot, unicode.IsControl) {
 		return nil, fmt.Errorf("attach volume %q: want a host, and host and slot of at most %d printable bytes: %w", rec.Name, maxAttachmentText, atoll.ErrInvalid)
 	}
-	a := mediaset.Attachment{ID: id, Host: r.Host, Slot: r.Slot, Exclusive: r.Exclusive, Created: time.Now().UTC()}
-	var fenced []mediaset.Attachment
+	a := export.Attachment{ID: id, Host: r.Host, Slot: r.Slot, Exclusive: r.Exclusive, Created: time.Now().UTC()}
+	var fenced []export.Attachment
 	err = b.use(ctx, rec, func(o *mediaset.Handle) (err error) {
-		fenced, err = b.volumes.Attach(ctx, o, a, r.Force)
+		fenced, err = export.Of(o).Attach(ctx, a, r.Force)
 		return err
 	})
 	if err != nil {
@@ -55,9 +56,9 @@ func (b *Backend) fenceVolumeHere(ctx context.Context, rec catalog.Medium, r *at
 			return nil, err
 		}
 	}
-	var fenced []mediaset.Attachment
+	var fenced []export.Attachment
 	err = b.use(ctx, rec, func(o *mediaset.Handle) (err error) {
-		fenced, err = b.volumes.Fence(ctx, o, id)
+		fenced, err = export.Of(o).Fence(ctx, id)
 		return err
 	})
 	if err != nil {
@@ -74,7 +75,7 @@ func parseAttachmentID(text string) (id atoll.UUID, err error) {
 }
 
 // noteFenced records an event for each attachment and returns their messages.
-func (b *Backend) noteFenced(ctx context.Context, rec catalog.Medium, fenced []mediaset.Attachment) []*atollv1.Attachment {
+func (b *Backend) noteFenced(ctx context.Context, rec catalog.Medium, fenced []export.Attachment) []*atollv1.Attachment {
 	for _, a := range fenced {
 		b.note(ctx, catalog.Event{Kind: "medium", Text: "attachment on " + a.Host + " fenced", Object: rec.Name, MediumKind: rec.Kind})
 	}
@@ -82,10 +83,10 @@ func (b *Backend) noteFenced(ctx context.Context, rec catalog.Medium, fenced []m
 }
 
 // attachmentMessages describes attachments. o is their volume if it is open here, else nil.
-func attachmentMessages(list []mediaset.Attachment, o *mediaset.Handle) (out []*atollv1.Attachment) {
+func attachmentMessages(list []export.Attachment, o *mediaset.Handle) (out []*atollv1.Attachment) {
 	for _, a := range list {
 		out = append(out, &atollv1.Attachment{
-			Id: a.ID.String(), Host: a.Host, Exclusive: a.Exclusive, Created: timestamppb.New(a.Created), Connected: o != nil && o.Connected(a.ID),
+			Id: a.ID.String(), Host: a.Host, Exclusive: a.Exclusive, Created: timestamppb.New(a.Created), Connected: o != nil && export.Of(o).Connected(a.ID),
 		})
 	}
 	return out

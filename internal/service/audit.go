@@ -12,6 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 // Noted implements api.Backend. It records the events of a call that changed something, or that was refused.
@@ -182,7 +183,7 @@ func (b *Backend) refusalEvents(ctx context.Context, c api.Call) []catalog.Event
 
 // mediumEvent is the event of a call about NAME[@VERSION], with {kind} and {version} in text filled in.
 func (b *Backend) mediumEvent(ctx context.Context, spec, text string) catalog.Event {
-	name, version, _ := mediaset.SplitName(spec)
+	name, version, _ := naming.SplitName(spec)
 	kind, word := catalog.MediumKind(api.NotedKind(ctx, name)), "medium"
 	if kind == "" {
 		if rec, err := b.cat.MediumByName(ctx, name); err == nil {
@@ -190,7 +191,7 @@ func (b *Backend) mediumEvent(ctx context.Context, spec, text string) catalog.Ev
 		}
 	}
 	if kind != "" {
-		word = mediaset.KindName(kind)
+		word = naming.KindName(kind)
 	}
 	e := callEvent(name, kind, "%s", strings.NewReplacer("{kind}", word, "{version}", version).Replace(text))
 	e.Version = version

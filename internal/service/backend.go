@@ -21,12 +21,16 @@ import (
 	"github.com/atollstore/atoll/internal/controller"
 	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/disks"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/health"
 	"github.com/atollstore/atoll/internal/history"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/mediastats"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/quota"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/settings"
 )
@@ -35,6 +39,9 @@ import (
 type Options struct {
 	Catalog *catalog.Catalog
 	Media   *mediaset.Set
+	Exports *export.Service
+	Quotas  *quota.Service
+	Stats   *mediastats.Stats
 	Router  *route.Router
 	Disks   *disks.Set
 	Health  *health.Monitor
@@ -145,7 +152,7 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 	if err := catalog.ValidateName(r.Name); err != nil {
 		return nil, err
 	}
-	kind, err := mediaset.ParseKind(r.Kind)
+	kind, err := naming.ParseKind(r.Kind)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +167,7 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 			return nil, err
 		}
 	}
-	limits, err := mediaset.ChangeLimits(qos.Limits{}, r.Limits)
+	limits, err := quota.ChangeLimits(qos.Limits{}, r.Limits)
 	if err != nil {
 		return nil, err
 	}
@@ -180,10 +187,10 @@ func (b *Backend) CreateVolume(ctx context.Context, r *atollv1.CreateVolumeReque
 		return nil, err
 	}
 	api.NoteKind(ctx, r.Name, string(kind))
-	defer b.volumes.Timed(kind, "create")()
+	defer b.opts.Stats.Timed(kind, "create")()
 	rec, err := medium.Create(ctx, b.volumes.MediumOptions(), m)
 	if err != nil {
-		return nil, mediaset.Named(mediaset.Taken("create "+mediaset.KindName(kind), r.Name, err), m)
+		return nil, naming.Named(naming.Taken("create "+naming.KindName(kind), r.Name, err), m)
 	}
 	return b.describe(rec), nil
 }
@@ -230,7 +237,7 @@ const (
 
 // listMedia lists a page of media without asking other servers.
 func (b *Backend) listMedia(ctx context.Context, what, after string, limit int) ([]*atollv1.Volume, error) {
-	kind, err := mediaset.ParseKind(what)
+	kind, err := naming.ParseKind(what)
 	if err != nil && what != allKinds {
 		return nil, err
 	}
@@ -293,14 +300,14 @@ func (b *Backend) servedBy(h catalog.Head) (id, name string) {
 }
 
 func (b *Backend) findWorkingState(ctx context.Context, name string, _ *atollv1.GetVolumeRequest) (catalog.Medium, error) {
-	name, spec, err := mediaset.SplitSpec(name)
+	name, spec, err := naming.SplitSpec(name)
 	if err == nil && !spec.IsZero() {
 		err = api.WithHint(fmt.Errorf("volume %q: a version was named: %w", name, atoll.ErrInvalid), "\"atoll versions "+name+"\" shows its versions")
 	}
 	if err != nil {
 		return catalog.Medium{}, err
 	}
-	return b.volumes.FindAny(ctx, name)
+	return naming.Find(ctx, b.cat, name)
 }
 
 // getVolumeHere is Volume at the primary, or at any server if that does not answer.
@@ -310,11 +317,11 @@ func (b *Backend) getVolumeHere(ctx context.Context, rec catalog.Medium, r *atol
 		if err != nil {
 			return nil, err
 		}
-		defer b.volumes.Put(o)
+		defer o.Release()
 	}
 	v := b.describe(rec)
 	if v.Mirror != "" { // Clients open this version, so its number must not lag.
-		v.MirrorVersion, _ = b.volumes.MirrorVersion(ctx, rec)
+		v.MirrorVersion, _ = mediaset.MirrorVersion(ctx, b.cat, rec)
 	}
 	if rec.Parent != nil {
 		v.Parent, v.KeptBytes = b.parentName(ctx, *rec.Parent), b.keptFor(ctx, rec)
@@ -332,12 +339,12 @@ func (b *Backend) parentName(ctx context.Context, p catalog.Parent) string {
 		return fmt.Sprintf("%v@%d", p.Medium, p.Version)
 	}
 	for _, o := range b.volumes.Handles() {
-		if o.ID != p.Medium || !o.Usable() {
+		if o.ID() != p.Medium || !o.Usable() {
 			continue
 		}
 		st := o.State()
 		if v := st.Find(p.Version); v != nil && !v.Hidden() {
-			return m.Name + "@" + mediaset.VersionLabel(*v)
+			return m.Name + "@" + naming.VersionLabel(*v)
 		}
 	}
 	return fmt.Sprintf("%s@%d", m.Name, p.Version)
@@ -352,11 +359,11 @@ type localState struct {
 
 func (b *Backend) localState() localState {
 	g := localState{connections: map[string]int32{}, open: map[atoll.MediumID]*mediaset.Handle{}}
-	for _, c := range b.volumes.NBDConnections() {
+	for _, c := range b.opts.Exports.Connections() {
 		g.connections[c.Export]++
 	}
 	for _, o := range b.volumes.Handles() {
-		g.open[o.ID] = o
+		g.open[o.ID()] = o
 	}
 	return g
 }
@@ -374,7 +381,7 @@ func (b *Backend) describeAt(g localState, r catalog.Medium) *atollv1.Volume {
 	v := &atollv1.Volume{
 		Id: r.ID.String(), Name: r.Name, SizeBytes: r.Size, Replicas: int32(s.Redundancy.Replicas), Redundancy: s.Redundancy.Redundancy(), Cache: string(s.Cache),
 		Created: timestamppb.New(r.Created), Owner: r.Owner, Urls: b.mediumURLs(r, g.keys), Description: s.Description,
-		Connections: g.connections[r.Name], Properties: settings.Properties(r), Limits: mediaset.LimitsMessage(s.Limits), Schedule: s.Schedule, Kind: string(r.Kind), QuotaBytes: s.Quota,
+		Connections: g.connections[r.Name], Properties: settings.Properties(r), Limits: quota.LimitsMessage(s.Limits), Schedule: s.Schedule, Kind: string(r.Kind), QuotaBytes: s.Quota,
 	}
 	if r.Kind != catalog.KindVolume {
 		v.SizeBytes = 0 // The size is only address space.
@@ -383,7 +390,7 @@ func (b *Backend) describeAt(g localState, r catalog.Medium) *atollv1.Volume {
 		v.Parent = fmt.Sprintf("%v@%d", r.Parent.Medium, r.Parent.Version)
 	}
 	v.RemoteCopies, v.Incomplete = copyStates(b.cat.State(), r), settings.Incomplete.Of(r) != ""
-	v.Attachments = attachmentMessages(mediaset.Attachments(r), g.open[r.ID])
+	v.Attachments = attachmentMessages(export.Attachments(r), g.open[r.ID])
 	v.Encryption = encryptionOf(r)
 	b.addMirror(v, r)
 	if r.Trash != nil {
@@ -401,8 +408,8 @@ func (b *Backend) describeAt(g localState, r catalog.Medium) *atollv1.Volume {
 
 // describeOpen adds the figures that only an open volume has.
 func describeOpen(v *atollv1.Volume, o *mediaset.Handle) {
-	ms := o.Medium.Stats()
-	v.Open, v.Epoch, v.SizeBytes = true, uint64(ms.Epoch), o.Volume.Size()
+	ms := o.Medium().Stats()
+	v.Open, v.Epoch, v.SizeBytes = true, uint64(ms.Epoch), o.Volume().Size()
 	addSummary(v, o.Summary())
 	// Neither Stored nor Log counts what open segments hold from before the mark, but all live data is in
 	// some segment.
@@ -423,17 +430,17 @@ func (b *Backend) findToResize(ctx context.Context, name string, r *atollv1.Resi
 	if err := volume.CheckSize(r.SizeBytes); err != nil {
 		return catalog.Medium{}, err
 	}
-	vol, version, _ := mediaset.SplitName(name)
+	vol, version, _ := naming.SplitName(name)
 	if version != "" {
 		return catalog.Medium{}, fmt.Errorf("resize %q: a version cannot be resized: %w", name, atoll.ErrReadOnly)
 	}
-	return b.volumes.Find(ctx, vol)
+	return naming.FindVolume(ctx, b.cat, vol)
 }
 
 // resizeVolumeHere is ResizeVolume at the primary. An import that is under way resizes its
 // volume under the name of its export.
 func (b *Backend) resizeVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.ResizeVolumeRequest) (*atollv1.Volume, error) {
-	vol, _, staging := mediaset.SplitName(r.Name)
+	vol, _, staging := naming.SplitName(r.Name)
 	size, shrink := r.SizeBytes, r.Shrink
 	if size < rec.Size && !shrink {
 		return nil, api.WithHint(fmt.Errorf("resize volume %q from %s to %s would discard the data beyond the new size: %w", vol, atoll.FormatSize(rec.Size), atoll.FormatSize(size), atoll.ErrInvalid),
@@ -443,21 +450,21 @@ func (b *Backend) resizeVolumeHere(ctx context.Context, rec catalog.Medium, r *a
 	if err != nil {
 		return nil, err
 	}
-	defer b.volumes.Put(o)
-	if err := b.volumes.Admit(o, staging); err != nil {
+	defer o.Release()
+	if err := o.Admit(staging); err != nil {
 		return nil, err
 	}
-	defer b.volumes.Timed(rec.Kind, "resize")()
-	resize := func() error { return o.Volume.Resize(ctx, size) }
-	if size < o.Volume.Size() {
-		err = b.volumes.WhileDetached(ctx, o, resize)
+	defer b.opts.Stats.Timed(rec.Kind, "resize")()
+	resize := func() error { return o.Volume().Resize(ctx, size) }
+	if size < o.Volume().Size() {
+		err = export.Of(o).WhileDetached(ctx, resize)
 	} else {
 		err = resize()
 	}
 	if err != nil {
-		return nil, mediaset.Named(err, rec)
+		return nil, naming.Named(err, rec)
 	}
-	o.ReconnectAttachments()
+	export.Of(o).ReconnectAttachments()
 	if rec, err = b.cat.Medium(ctx, rec.ID); err != nil {
 		return nil, err
 	}

@@ -12,12 +12,13 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/qos"
 )
 
 func (b *Backend) findToCheck(ctx context.Context, name string, r *atollv1.CheckVolumeRequest) (catalog.Medium, error) {
 	if r.Id == "" {
-		return b.volumes.FindAny(ctx, name)
+		return naming.Find(ctx, b.cat, name)
 	}
 	id, err := atoll.ParseMediumID(r.Id)
 	if err != nil {
@@ -40,7 +41,7 @@ func (b *Backend) checkVolumeHere(ctx context.Context, rec catalog.Medium, r *at
 // purged meanwhile ends with ErrNotExist.
 func (b *Backend) checkGone(ctx context.Context, rec catalog.Medium, r *atollv1.CheckVolumeRequest) (out *atollv1.CheckVolumeResponse, err error) {
 	id, state := rec.ID, rec.State
-	verr := b.volumes.Visiting(ctx, mediaset.GoneName(rec), checkTime, func(ctx context.Context, o *mediaset.Handle) error {
+	verr := b.volumes.Borrow(ctx, rec, checkTime, func(ctx context.Context, o *mediaset.Handle) error {
 		out, err = b.checkOpen(ctx, o, r.ReadAll)
 		return err
 	})
@@ -68,22 +69,22 @@ func (b *Backend) Check(ctx context.Context, rec catalog.Medium, readAll bool) (
 	if err != nil {
 		return nil, err
 	}
-	defer b.volumes.Put(o)
+	defer o.Release()
 	return b.checkOpen(ctx, o, readAll)
 }
 
 func (b *Backend) checkOpen(ctx context.Context, o *mediaset.Handle, readAll bool) (*atollv1.CheckVolumeResponse, error) {
 	out := &atollv1.CheckVolumeResponse{}
-	before := o.Volume.Stats().BlocksRead
+	before := o.Volume().Stats().BlocksRead
 	var found []error
 	if readAll {
-		sum, bad := o.Medium.Mend(qos.WithPacer(ctx, b.opts.Background))
+		sum, bad := o.Medium().Mend(qos.WithPacer(ctx, b.opts.Background))
 		out.CheckedBytes, out.DamagedBytes, out.RepairedBytes = sum.Checked*atoll.BlockSize, sum.Damaged*atoll.BlockSize, sum.Repaired*atoll.BlockSize
-		found = append(bad, o.Volume.Verify(ctx))
+		found = append(bad, o.Volume().Verify(ctx))
 	} else {
-		found = append(found, o.Volume.Check(ctx))
+		found = append(found, o.Volume().Check(ctx))
 	}
-	found = append(found, o.Medium.Check(ctx), o.Slot.Check(ctx))
+	found = append(found, o.Medium().Check(ctx), o.Slot().Check(ctx))
 	for _, err := range found {
 		for _, err := range split(err) {
 			if err := finding(out, err); err != nil {
@@ -91,10 +92,10 @@ func (b *Backend) checkOpen(ctx context.Context, o *mediaset.Handle, readAll boo
 			}
 		}
 	}
-	st := o.Volume.Stats()
+	st := o.Volume().Stats()
 	out.Blocks, out.BytesRead = st.MappedBlocks, (st.BlocksRead-before)*atoll.BlockSize
-	if err := b.monitor.RecordCheck(ctx, o.Medium.Info(), readAll, out); err != nil {
-		b.log.Warn("result of a check not recorded; status does not show it", "medium", o.ID, "err", err)
+	if err := b.monitor.RecordCheck(ctx, o.Medium().Info(), readAll, out); err != nil {
+		b.log.Warn("result of a check not recorded; status does not show it", "medium", o.ID(), "err", err)
 	}
 	return out, nil
 }

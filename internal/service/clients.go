@@ -13,7 +13,8 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 const (
@@ -38,7 +39,7 @@ type RedisGateway interface {
 
 // ListClients implements api.Insight. Each server lists those that are connected to it.
 func (b *Backend) ListClients(ctx context.Context, r *atollv1.ListClientsRequest) (*atollv1.ListClientsResponse, error) {
-	rec, err := b.volumes.FindAny(ctx, r.Name)
+	rec, err := naming.Find(ctx, b.cat, r.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +64,7 @@ func (b *Backend) ListClients(ctx context.Context, r *atollv1.ListClientsRequest
 		b.log.Debug("clients of some servers not known", "err", err)
 	}
 	if !api.Forwarded(ctx) {
-		for _, a := range mediaset.Attachments(rec) {
+		for _, a := range export.Attachments(rec) {
 			out.Clients = append(out.Clients, &atollv1.Client{Protocol: "device", Address: a.Host, Since: timestamppb.New(a.Created), State: accessOf(a)})
 			out.Total++
 		}
@@ -76,7 +77,7 @@ func (b *Backend) ListClients(ctx context.Context, r *atollv1.ListClientsRequest
 	return out, nil
 }
 
-func accessOf(a mediaset.Attachment) string {
+func accessOf(a export.Attachment) string {
 	if a.Exclusive {
 		return "exclusive"
 	}
@@ -110,9 +111,9 @@ func (b *Backend) ownClients(ctx context.Context, rec catalog.Medium) *atollv1.L
 }
 
 func (b *Backend) nbdClients(rec catalog.Medium) (out []*atollv1.Client) {
-	for _, c := range b.volumes.NBDConnections() {
+	for _, c := range b.opts.Exports.Connections() {
 		export, _, _ := strings.Cut(c.Export, "@@") // A key may follow.
-		if name, version, _ := mediaset.SplitName(export); name == rec.Name && !c.Forwarded {
+		if name, version, _ := naming.SplitName(export); name == rec.Name && !c.Forwarded {
 			address, _ := strings.CutPrefix(c.Peer, "tcp:")
 			if strings.HasPrefix(address, "unix:") {
 				address = ""

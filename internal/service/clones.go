@@ -13,18 +13,19 @@ import (
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
 func (b *Backend) findToClone(ctx context.Context, _ string, r *atollv1.CloneVersionRequest) (catalog.Medium, error) {
-	name, _, err := mediaset.SplitSpec(r.Source)
+	name, _, err := naming.SplitSpec(r.Source)
 	if err == nil {
 		err = catalog.ValidateName(r.Name)
 	}
 	if err != nil {
 		return catalog.Medium{}, err
 	}
-	rec, err := b.volumes.FindAny(ctx, name)
+	rec, err := naming.Find(ctx, b.cat, name)
 	if err != nil {
 		return catalog.Medium{}, err
 	}
@@ -33,18 +34,18 @@ func (b *Backend) findToClone(ctx context.Context, _ string, r *atollv1.CloneVer
 
 // cloneVersionHere is CloneVersion at the primary.
 func (b *Backend) cloneVersionHere(ctx context.Context, rec catalog.Medium, r *atollv1.CloneVersionRequest) (*atollv1.Volume, error) {
-	_, spec, err := mediaset.SplitSpec(r.Source)
+	_, spec, err := naming.SplitSpec(r.Source)
 	if err != nil {
 		return nil, err
 	}
 	var made catalog.Medium
 	err = b.useState(ctx, rec, spec, func(o *mediaset.Handle, spec medium.VersionSpec) (err error) {
-		defer b.volumes.Timed(rec.Kind, "clone")()
+		defer b.opts.Stats.Timed(rec.Kind, "clone")()
 		made, err = b.clone(ctx, o, rec, spec, r)
 		return err
 	})
 	if err != nil {
-		return nil, mediaset.Taken("clone "+r.Source+" to", r.Name, err)
+		return nil, naming.Taken("clone "+r.Source+" to", r.Name, err)
 	}
 	b.log.Info("volume cloned", "medium", made.ID, "name", made.Name, "parent", rec.ID, "ver", made.Parent.Version)
 	return b.describe(made), nil
@@ -56,7 +57,7 @@ func (b *Backend) clone(ctx context.Context, o *mediaset.Handle, rec catalog.Med
 		return catalog.Medium{}, fmt.Errorf("clone %q to %q: %w", r.Source, r.Name, atoll.ErrExist)
 	}
 	m := catalog.Medium{Name: r.Name, Kind: rec.Kind, Owner: cmp.Or(r.Owner, rec.Owner)}
-	err := settings.Clone(&m, o.Medium.Info(), settings.Settings{Cache: settings.CacheMode(r.Cache)}, r.Properties)
+	err := settings.Clone(&m, o.Medium().Info(), settings.Settings{Cache: settings.CacheMode(r.Cache)}, r.Properties)
 	if err != nil {
 		return catalog.Medium{}, err
 	}
@@ -68,13 +69,13 @@ func (b *Backend) clone(ctx context.Context, o *mediaset.Handle, rec catalog.Med
 		v, err = mediaset.Resolve(o, spec)
 	}
 	if err == nil {
-		err = o.Volume.Settled(ctx)
+		err = o.Volume().Settled(ctx)
 	}
 	if err != nil {
 		return catalog.Medium{}, err
 	}
 	m.Size = v.Size
-	return medium.Clone(ctx, b.volumes.MediumOptions(), o.Medium, v.Number, m)
+	return medium.Clone(ctx, b.volumes.MediumOptions(), o.Medium(), v.Number, m)
 }
 
 // shorten cuts a name for a memo.
@@ -100,7 +101,7 @@ func (b *Backend) checkParent(ctx context.Context, name string, noParents bool) 
 // flattenHere is Flatten at the primary.
 func (b *Backend) flattenHere(ctx context.Context, rec catalog.Medium, r *atollv1.FlattenRequest) (*atollv1.Task, error) {
 	if rec.Parent == nil {
-		return nil, fmt.Errorf("flatten %s, which is not a clone: %w", mediaset.Called(rec), atoll.ErrInvalid)
+		return nil, fmt.Errorf("flatten %s, which is not a clone: %w", naming.Called(rec), atoll.ErrInvalid)
 	}
 	for _, t := range b.tasks.list() {
 		if m := t.message(); m.Kind == "flatten" && t.medium == rec.Name && m.State == taskRunning {
@@ -111,19 +112,19 @@ func (b *Backend) flattenHere(ctx context.Context, rec catalog.Medium, r *atollv
 	if err != nil {
 		return nil, err
 	}
-	if err := b.volumes.Admit(o, ""); err != nil {
-		b.volumes.Put(o)
+	if err := o.Admit(""); err != nil {
+		o.Release()
 		return nil, err
 	}
 	t, err := b.startTask(&task{what: "flatten " + rec.Name, kind: "flatten", medium: rec.Name, unit: "bytes"}, func(ctx context.Context, t *task) error {
-		defer b.volumes.Put(o)
+		defer o.Release()
 		if rec.Kind == catalog.KindVolume {
-			return o.Volume.Flatten(ctx, t.progress)
+			return o.Volume().Flatten(ctx, t.progress)
 		}
-		return o.Volume.Flatten(ctx, inData(ctx, o, t.progress))
+		return o.Volume().Flatten(ctx, inData(ctx, o, t.progress))
 	})
 	if err != nil {
-		b.volumes.Put(o)
+		o.Release()
 		return nil, err
 	}
 	return t.message(), nil
@@ -133,10 +134,10 @@ func (b *Backend) flattenHere(ctx context.Context, rec catalog.Medium, r *atollv
 // unused, into progress through its data.
 func inData(ctx context.Context, o *mediaset.Handle, progress func(done, total int64)) func(off, size int64) {
 	var last, done int64
-	total := o.Volume.Stats().MappedBlocks * atoll.BlockSize
+	total := o.Volume().Stats().MappedBlocks * atoll.BlockSize
 	return func(off, size int64) {
 		if off > last {
-			_ = o.Volume.Extents(ctx, last, off-last, func(n int64, hole bool) bool { // Flatten meets the same errors.
+			_ = o.Volume().Extents(ctx, last, off-last, func(n int64, hole bool) bool { // Flatten meets the same errors.
 				if !hole {
 					done += n
 				}
@@ -153,11 +154,11 @@ func inData(ctx context.Context, o *mediaset.Handle, progress func(done, total i
 
 // ListChildren implements api.Versions.
 func (b *Backend) ListChildren(ctx context.Context, r *atollv1.ListChildrenRequest) (*atollv1.ListChildrenResponse, error) {
-	name, spec, err := mediaset.SplitSpec(r.Name)
+	name, spec, err := naming.SplitSpec(r.Name)
 	if err != nil {
 		return nil, err
 	}
-	rec, err := b.volumes.FindAny(ctx, name)
+	rec, err := naming.Find(ctx, b.cat, name)
 	if err != nil {
 		return nil, err
 	}

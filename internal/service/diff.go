@@ -14,11 +14,12 @@ import (
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 // Diff implements api.Versions.
 func (b *Backend) Diff(ctx context.Context, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
-	name, to, err := mediaset.SplitSpec(r.Name)
+	name, to, err := naming.SplitSpec(r.Name)
 	if err != nil {
 		return err
 	}
@@ -31,11 +32,11 @@ func (b *Backend) Diff(ctx context.Context, r *atollv1.DiffRequest, send func(*a
 			return err
 		}
 	}
-	find := b.volumes.Find
+	find := naming.FindVolume
 	if r.Keys || r.AnyKind {
-		find = b.volumes.FindAny
+		find = naming.Find
 	}
-	rec, err := find(ctx, name)
+	rec, err := find(ctx, b.cat, name)
 	if err != nil {
 		return err
 	}
@@ -44,7 +45,7 @@ func (b *Backend) Diff(ctx context.Context, r *atollv1.DiffRequest, send func(*a
 	} else if c != nil {
 		return relayDiff(ctx, c.Client, r, send)
 	}
-	defer b.volumes.Timed(rec.Kind, "diff")()
+	defer b.opts.Stats.Timed(rec.Kind, "diff")()
 	if r.Keys {
 		return b.diffKeys(ctx, name, r, send)
 	}
@@ -58,7 +59,7 @@ func (b *Backend) diffKeys(ctx context.Context, name string, r *atollv1.DiffRequ
 	}
 	var states [2]*db.DB
 	for i, spec := range []string{name + "@" + r.From, strings.TrimSuffix(r.Name, "@cur")} {
-		s, err := b.volumes.Visit(ctx, catalog.KindDB, spec)
+		s, err := b.volumes.OpenEngineByName(ctx, catalog.KindDB, spec)
 		if err != nil {
 			return err
 		}
@@ -108,7 +109,7 @@ const (
 func diff(ctx context.Context, o *mediaset.Handle, fromSpec, toSpec medium.VersionSpec, r *atollv1.DiffRequest, send func(*atollv1.DiffResponse) error) error {
 	var from, to medium.Version
 	var err error
-	size := o.Volume.Size()
+	size := o.Volume().Size()
 	if !fromSpec.IsZero() {
 		if from, err = mediaset.Resolve(o, fromSpec); err != nil {
 			return err
@@ -140,7 +141,7 @@ func diff(ctx context.Context, o *mediaset.Handle, fromSpec, toSpec medium.Versi
 		}
 		return bad == nil
 	}
-	err = o.Volume.Diff(ctx, from.Number, to.Number, r.Offset, n, func(off, n int64, zero bool) bool {
+	err = o.Volume().Diff(ctx, from.Number, to.Number, r.Offset, n, func(off, n int64, zero bool) bool {
 		batch = append(batch, &atollv1.Extent{Offset: off, Length: n, Zero: zero})
 		return len(batch) < DiffBatch && time.Since(sent) < diffAge || flush()
 	})

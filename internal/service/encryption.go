@@ -180,19 +180,19 @@ func (b *Backend) encryptVolumeHere(ctx context.Context, rec catalog.Medium, _ *
 	if err != nil {
 		return nil, err
 	}
-	if err := b.volumes.AdmitToVersions(o); err != nil {
-		b.volumes.Put(o)
+	if err := o.AdmitToVersions(); err != nil {
+		o.Release()
 		return nil, err
 	}
 	t, err := b.startTask(&task{what: "encrypt " + rec.Name, kind: "encrypt", medium: rec.Name, unit: "bytes"}, func(ctx context.Context, t *task) error {
-		defer b.volumes.Put(o)
-		if mediaset.Mirrored(o.Medium.Info()) { // The next transfer would discard what is written again.
-			return o.Volume.EncryptNewWrites(ctx, o.Medium)
+		defer o.Release()
+		if mediaset.Mirrored(o.Medium().Info()) { // The next transfer would discard what is written again.
+			return o.Volume().EncryptNewWrites(ctx, o.Medium())
 		}
-		return o.Volume.Encrypt(ctx, o.Medium, inData(ctx, o, t.progress))
+		return o.Volume().Encrypt(ctx, o.Medium(), inData(ctx, o, t.progress))
 	})
 	if err != nil {
-		b.volumes.Put(o)
+		o.Release()
 		return nil, err
 	}
 	return t.message(), nil

@@ -8,8 +8,8 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/route"
 )
 
@@ -38,7 +38,7 @@ func atPrimary[Q, R any](ctx context.Context, b *Backend, q *Q, local func(conte
 		return out, err
 	}
 	if out, err = local(ctx, rec, q); rec.Kind != catalog.KindVolume {
-		err = mediaset.Named(err, rec) // The layers below call every medium a volume.
+		err = naming.Named(err, rec) // The layers below call every medium a volume.
 	}
 	return out, err
 }

@@ -10,7 +10,9 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 // A medium's primary relays freezes from whoever takes a version to the machines that use the
@@ -25,7 +27,7 @@ func (b *Backend) FreezeVolume(ctx context.Context, r *atollv1.FreezeVolumeReque
 	if err := checkFreezeText("id", r.Id); err != nil {
 		return nil, err
 	}
-	rec, err := b.volumes.FindAny(ctx, r.Name)
+	rec, err := naming.Find(ctx, b.cat, r.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -41,13 +43,13 @@ func (b *Backend) FreezeVolume(ctx context.Context, r *atollv1.FreezeVolumeReque
 		if rec.Kind != catalog.KindVolume {
 			out.Hosts = b.freezes.watchers(rec.ID)
 		}
-		for _, a := range mediaset.Attachments(rec) {
-			if o.Connected(a.ID) {
+		for _, a := range export.Attachments(rec) {
+			if export.Of(o).Connected(a.ID) {
 				out.Hosts = append(out.Hosts, a.Host)
 			}
 		}
 		if err := b.freezes.freeze(ctx, rec.ID, r.Id, out.Hosts); err != nil {
-			return fmt.Errorf("freeze %s: %w", mediaset.Called(rec), err)
+			return fmt.Errorf("freeze %s: %w", naming.Called(rec), err)
 		}
 		return nil
 	})
@@ -69,7 +71,7 @@ func (b *Backend) WatchFreeze(ctx context.Context, r *atollv1.WatchFreezeRequest
 	if len(r.Id) > maxAttachmentText || len(r.Error) > maxFreezeError {
 		return nil, fmt.Errorf("watch freezes: want an id of at most %d bytes and an error of at most %d: %w", maxAttachmentText, maxFreezeError, atoll.ErrInvalid)
 	}
-	rec, err := b.volumes.FindAny(ctx, r.Name)
+	rec, err := naming.Find(ctx, b.cat, r.Name)
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/route"
 )
 
@@ -191,7 +192,7 @@ const heldLife = 30 * time.Second
 func (b *Backend) HoldGroup(ctx context.Context, r *atollv1.HoldGroupRequest) (*atollv1.HoldGroupResponse, error) {
 	var recs []catalog.Medium
 	for _, name := range r.Request.GetMedia() {
-		rec, err := b.volumes.FindAny(ctx, name)
+		rec, err := naming.Find(ctx, b.cat, name)
 		if err != nil {
 			return nil, err
 		}

@@ -71,7 +71,7 @@ func (c recordedCluster) State() (*catalog.State, bool) {
 }
 
 func (c recordedCluster) Publish(ctx context.Context) (err error) {
-	a := c.b.volumes.Activity()
+	a := c.b.opts.Stats.Activity()
 	if a.Commands, err = c.b.opts.Redis.Commands(ctx); err != nil || a == c.b.session().Process().Activity {
 		return err
 	}

@@ -9,8 +9,9 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 func (b *Backend) findToImport(ctx context.Context, name string, r *atollv1.BeginImportRequest) (catalog.Medium, error) {
@@ -24,7 +25,7 @@ func (b *Backend) findToImport(ctx context.Context, name string, r *atollv1.Begi
 			return catalog.Medium{}, err
 		}
 	}
-	return b.volumes.Find(ctx, name)
+	return naming.FindVolume(ctx, b.cat, name)
 }
 
 // beginImportHere is BeginImport at the primary.
@@ -37,14 +38,14 @@ func (b *Backend) beginImportHere(ctx context.Context, rec catalog.Medium, r *at
 	if err != nil {
 		return nil, err
 	}
-	s, err := b.volumes.BeginImport(ctx, o, r)
-	b.volumes.Put(o)
+	s, err := ingest.BeginImport(ctx, o, r)
+	o.Release()
 	if err != nil {
 		return nil, err
 	}
-	name := mediaset.StagingExport(rec.Name, s.ID)
-	b.log.Info("import started", "medium", rec.ID, "name", rec.Name, "import", s.ID)
-	return &atollv1.BeginImportResponse{ImportId: s.ID, Export: name, Urls: b.opts.URLs(rec, name, true)}, nil
+	name := naming.StagingExport(rec.Name, s.ID())
+	b.log.Info("import started", "medium", rec.ID, "name", rec.Name, "import", s.ID())
+	return &atollv1.BeginImportResponse{ImportId: s.ID(), Export: name, Urls: b.opts.URLs(rec, name, true)}, nil
 }
 
 func (b *Backend) findToCommit(ctx context.Context, name string, r *atollv1.CommitImportRequest) (catalog.Medium, error) {
@@ -53,50 +54,44 @@ func (b *Backend) findToCommit(ctx context.Context, name string, r *atollv1.Comm
 			return catalog.Medium{}, err
 		}
 	}
-	return b.volumes.Find(ctx, name)
+	return naming.FindVolume(ctx, b.cat, name)
 }
 
 // commitImportHere is CommitImport at the primary.
 func (b *Backend) commitImportHere(ctx context.Context, rec catalog.Medium, r *atollv1.CommitImportRequest) (*atollv1.Version, error) {
-	o, s, err := b.volumes.FindImport(rec.ID, r.ImportId, true)
+	s, err := ingest.FindImport(b.volumes, rec.ID, r.ImportId, true)
 	if err != nil {
 		return nil, err
 	}
-	defer b.volumes.Put(o)
-	defer b.volumes.Timed(rec.Kind, "import")()
-	v, err := s.Seal(ctx, r)
+	defer b.opts.Stats.Timed(rec.Kind, "import")()
+	v, err := ingest.Seal(ctx, s, r)
 	if err != nil {
 		return nil, errors.Join(err, s.Abort())
 	}
 	out := &atollv1.Version{Medium: rec.Name, MediumId: rec.ID.String()}
 	if v.Number != 0 {
-		out = versionMessage(rec, o.State(), v, nil)
+		out = versionMessage(rec, s.Handle().State(), v, nil)
 	}
 	if err := s.Commit(ctx, nil); err != nil {
 		return nil, fmt.Errorf("it is not known whether the import was committed: %w", err)
 	}
-	b.log.Info("import committed", "medium", rec.ID, "name", rec.Name, "import", s.ID)
+	b.log.Info("import committed", "medium", rec.ID, "name", rec.Name, "import", s.ID())
 	return out, nil
 }
 
 // abortImportHere is AbortImport at the primary.
 func (b *Backend) abortImportHere(ctx context.Context, rec catalog.Medium, r *atollv1.AbortImportRequest) (*atollv1.AbortImportResponse, error) {
-	o, s, err := b.volumes.FindImport(rec.ID, r.ImportId, true)
+	s, err := ingest.FindImport(b.volumes, rec.ID, r.ImportId, true)
 	if err != nil {
 		return nil, err
 	}
-	defer b.volumes.Put(o)
 	err = s.Abort()
-	b.log.Info("import rolled back", "medium", rec.ID, "name", rec.Name, "import", s.ID, "err", err)
+	b.log.Info("import rolled back", "medium", rec.ID, "name", rec.Name, "import", s.ID(), "err", err)
 	return &atollv1.AbortImportResponse{}, err
 }
 
 // keepImportHere is KeepImport at the primary.
 func (b *Backend) keepImportHere(ctx context.Context, rec catalog.Medium, r *atollv1.KeepImportRequest) (*atollv1.KeepImportResponse, error) {
-	o, _, err := b.volumes.FindImport(rec.ID, r.ImportId, false)
-	if err != nil {
-		return nil, err
-	}
-	b.volumes.Put(o)
-	return &atollv1.KeepImportResponse{}, nil
+	_, err := ingest.FindImport(b.volumes, rec.ID, r.ImportId, false)
+	return &atollv1.KeepImportResponse{}, err
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 // A page is read under its database's lock, so no command runs meanwhile. These constants bound a page.
@@ -37,20 +37,20 @@ func (b *Backend) findDatabase(ctx context.Context, name string, _ any) (catalog
 	if err != nil {
 		return rec, err
 	}
-	return rec, mediaset.RequireKind(rec, catalog.KindDB)
+	return rec, naming.RequireKind(rec, catalog.KindDB)
 }
 
 // readDatabase runs read on the state that name, NAME or NAME@VERSION, means.
 func readDatabase[Q, R any](ctx context.Context, b *Backend, rec catalog.Medium, name string, q *Q, read func(tx *db.Tx, split bool, q *Q) (*R, error)) (out *R, err error) {
-	_, spec, err := mediaset.SplitSpec(name)
+	_, spec, err := naming.SplitSpec(name)
 	if err != nil {
 		return nil, err
 	}
 	version := ""
 	if !spec.IsZero() {
-		_, version, _ = mediaset.SplitName(name)
+		_, version, _ = naming.SplitName(name)
 	}
-	stay, err := b.volumes.VisitRecord(ctx, rec, version)
+	stay, err := b.volumes.OpenEngine(ctx, rec, version)
 	if err == nil {
 		err = stay.LeaveIfLocked()
 	}

@@ -8,16 +8,17 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/quota"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
 // setLimitsHere is SetLimits at the primary. The limits apply immediately, also to connected clients.
 func (b *Backend) setLimitsHere(ctx context.Context, rec catalog.Medium, r *atollv1.SetLimitsRequest) (*atollv1.Limits, error) {
 	rec, err := b.update(ctx, rec.ID, func(m *catalog.Medium) error {
-		l, err := mediaset.ChangeLimits(settings.Of(*m).Limits, r.Limits)
+		l, err := quota.ChangeLimits(settings.Of(*m).Limits, r.Limits)
 		if err == nil {
-			err = errors.Join(settings.Change(m, func(s *settings.Settings) { s.Limits = l }), mediaset.MarkAdminLimits(m, r.Limits))
+			err = errors.Join(settings.Change(m, func(s *settings.Settings) { s.Limits = l }), quota.MarkAdminLimits(m, r.Limits))
 		}
 		return err
 	})
@@ -25,11 +26,11 @@ func (b *Backend) setLimitsHere(ctx context.Context, rec catalog.Medium, r *atol
 		return nil, fmt.Errorf("limit volume %q: %w", r.Name, err)
 	}
 	for _, o := range b.volumes.Handles() {
-		if o.ID == rec.ID && o.Usable() {
-			b.volumes.ApplyLimits(o, rec)
+		if o.ID() == rec.ID && o.Usable() {
+			quota.Of(o).ApplyLimits(rec)
 		}
 	}
-	if m := mediaset.LimitsMessage(settings.Of(rec).Limits); m != nil {
+	if m := quota.LimitsMessage(settings.Of(rec).Limits); m != nil {
 		return m, nil
 	}
 	return &atollv1.Limits{}, nil
@@ -37,11 +38,11 @@ func (b *Backend) setLimitsHere(ctx context.Context, rec catalog.Medium, r *atol
 
 // SetOwnerLimits implements curve.Backend.
 func (b *Backend) SetOwnerLimits(ctx context.Context, r *atollv1.SetLimitsRequest) (*atollv1.Limits, error) {
-	rec, err := b.volumes.Find(ctx, r.Name)
+	rec, err := naming.FindVolume(ctx, b.cat, r.Name)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := b.update(ctx, rec.ID, func(m *catalog.Medium) error { return mediaset.ChangeOwnerLimits(m, r.Limits) }); err != nil {
+	if _, err := b.update(ctx, rec.ID, func(m *catalog.Medium) error { return quota.ChangeOwnerLimits(m, r.Limits) }); err != nil {
 		return nil, fmt.Errorf("limit volume %q: %w", r.Name, err)
 	}
 	return b.SetLimits(ctx, &atollv1.SetLimitsRequest{Name: r.Name}) // The primary applies the record's limits.
@@ -57,11 +58,11 @@ func (b *Backend) setQuotaHere(ctx context.Context, rec catalog.Medium, r *atoll
 	}
 	out := &atollv1.Quota{Bytes: settings.Of(rec).Quota}
 	for _, o := range b.volumes.Handles() {
-		if o.ID == rec.ID && o.Usable() {
-			if err := o.Volume.Checkpoint(ctx); err != nil {
+		if o.ID() == rec.ID && o.Usable() {
+			if err := o.Volume().Checkpoint(ctx); err != nil {
 				return nil, err
 			}
-			out.UsedBytes, err = b.volumes.Recount(ctx, o, rec)
+			out.UsedBytes, err = quota.Of(o).Recount(ctx, rec)
 			return out, err
 		}
 	}

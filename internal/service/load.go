@@ -60,11 +60,11 @@ func (b *Backend) ownLoad() []*atollv1.MediumLoad {
 		if !o.Usable() {
 			continue
 		}
-		st := o.Volume.Stats()
+		st := o.Volume().Stats()
 		out = append(out, &atollv1.MediumLoad{
-			Name: o.Name, Server: where, Reads: uint64(st.Reads), Writes: uint64(st.Writes), ReadBytes: uint64(st.ReadBytes),
-			WrittenBytes: uint64(st.WriteBytes), Flushes: uint64(st.Flushes), Connections: g.connections[o.Name], Work: o.Work.Load(),
-			Operations: operations(o.Slot.Done()),
+			Name: o.Name(), Server: where, Reads: uint64(st.Reads), Writes: uint64(st.Writes), ReadBytes: uint64(st.ReadBytes),
+			WrittenBytes: uint64(st.WriteBytes), Flushes: uint64(st.Flushes), Connections: g.connections[o.Name()], Work: o.Work(),
+			Operations: operations(o.Slot().Done()),
 		})
 	}
 	return out

@@ -44,14 +44,14 @@ func (b *Backend) mediumHealthHere(ctx context.Context, rec catalog.Medium, _ *a
 	out := &atollv1.GetMediumHealthResponse{Redundancy: rec.Policy.Redundancy()}
 	o, err := b.volumes.Acquire(ctx, rec)
 	if err == nil {
-		defer b.volumes.Put(o)
-		err = cmp.Or(o.Medium.Err(), o.Slot.Err())
+		defer o.Release()
+		err = cmp.Or(o.Medium().Err(), o.Slot().Err())
 	}
 	st := b.cat.State()
 	problems := controller.DefectsOf(st, rec.ID)
 	switch failure, failed := failureOf(err); {
 	case err == nil:
-		placed, err := o.Medium.Placement(ctx)
+		placed, err := o.Medium().Placement(ctx)
 		if err != nil {
 			return nil, err
 		}

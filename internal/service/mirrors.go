@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
@@ -27,22 +28,22 @@ func (b *Backend) useVersions(ctx context.Context, rec catalog.Medium, fn func(*
 	if err != nil {
 		return err
 	}
-	defer b.volumes.Put(o)
-	if err := b.volumes.AdmitToVersions(o); err != nil {
+	defer o.Release()
+	if err := o.AdmitToVersions(); err != nil {
 		return err
 	}
-	return mediaset.Named(fn(o), rec)
+	return naming.Named(fn(o), rec)
 }
 
 // useState is useVersions for an fn that reads the state which spec names. In a mirror, the current
 // version stands for the working state.
 func (b *Backend) useState(ctx context.Context, rec catalog.Medium, spec medium.VersionSpec, fn func(*mediaset.Handle, medium.VersionSpec) error) error {
 	return b.useVersions(ctx, rec, func(o *mediaset.Handle) error {
-		if !spec.IsZero() || !mediaset.Mirrored(o.Medium.Info()) {
+		if !spec.IsZero() || !mediaset.Mirrored(o.Medium().Info()) {
 			return fn(o, spec)
 		}
 		var failed error // This is fn's error, whose ErrNotExist need not be about this version.
-		_, err := mediaset.AtMirrorVersion(ctx, b.volumes, o.Medium.Info(), func(number uint64) (none struct{}, err error) {
+		_, err := mediaset.AtMirrorVersion(ctx, b.volumes, o.Medium().Info(), func(number uint64) (none struct{}, err error) {
 			spec := medium.VersionSpec{Number: number}
 			if failed = fn(o, spec); failed != nil {
 				_, err = mediaset.Resolve(o, spec)
@@ -59,7 +60,7 @@ func (b *Backend) useState(ctx context.Context, rec catalog.Medium, spec medium.
 // refuseInMirror refuses to remove a medium that belongs to a mirror, in any role.
 func (b *Backend) refuseInMirror(rec catalog.Medium) error {
 	if m, ok := b.cat.State().MirrorOf(rec.ID); ok && m.Role != catalog.MirrorRemoving {
-		return api.WithHint(fmt.Errorf("%s belongs to mirror %q: %w", mediaset.Called(rec), m.Name, atoll.ErrBusy),
+		return api.WithHint(fmt.Errorf("%s belongs to mirror %q: %w", naming.Called(rec), m.Name, atoll.ErrBusy),
 			fmt.Sprintf("an administrator ends the mirror with %q", "atoll mirror rm "+m.Name))
 	}
 	return nil

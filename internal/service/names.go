@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
@@ -173,7 +174,7 @@ func (b *Backend) renameHere(ctx context.Context, rec catalog.Medium, r *atollv1
 	}
 	moved, old, err := b.cat.RenameMedium(ctx, rec, r.To, o)
 	if err != nil {
-		return nil, mediaset.Named(mediaset.Taken("rename "+r.From+" to", r.To, err), rec)
+		return nil, naming.Named(naming.Taken("rename "+r.From+" to", r.To, err), rec)
 	}
 	if old != nil {
 		b.noteReplaced(ctx, *old)
@@ -185,7 +186,7 @@ func (b *Backend) renameHere(ctx context.Context, rec catalog.Medium, r *atollv1
 // freeTarget sees to it that nobody has the medium open that a rename replaces.
 // One of another server goes to the trash there.
 func (b *Backend) freeTarget(ctx context.Context, name string) error {
-	rec, err := b.volumes.FindAny(ctx, name)
+	rec, err := naming.Find(ctx, b.cat, name)
 	if errors.Is(err, atoll.ErrNotExist) {
 		return nil
 	}
@@ -235,7 +236,7 @@ func (b *Backend) ChangeOwner(ctx context.Context, r *atollv1.ChangeOwnerRequest
 
 // SetProperties implements api.Names.
 func (b *Backend) SetProperties(ctx context.Context, r *atollv1.SetPropertiesRequest) (*atollv1.Entry, error) {
-	rec, err := b.volumes.FindAny(ctx, r.Path)
+	rec, err := naming.Find(ctx, b.cat, r.Path)
 	if err != nil {
 		return nil, err
 	}

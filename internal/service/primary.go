@@ -8,11 +8,12 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 // RecoverVolume implements api.Backend.
 func (b *Backend) RecoverVolume(ctx context.Context, r *atollv1.RecoverVolumeRequest) (*atollv1.Volume, error) {
-	rec, err := b.volumes.FindAny(ctx, r.Name)
+	rec, err := naming.Find(ctx, b.cat, r.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -28,13 +29,13 @@ func (b *Backend) RecoverVolume(ctx context.Context, r *atollv1.RecoverVolumeReq
 	if err != nil {
 		return nil, err
 	}
-	defer b.volumes.Put(o)
+	defer o.Release()
 	return b.describe(rec), nil
 }
 
 // findToMove finds the medium, and replaces the target's name in the request with its id.
 func (b *Backend) findToMove(ctx context.Context, name string, r *atollv1.MoveVolumeRequest) (catalog.Medium, error) {
-	rec, err := b.volumes.FindAny(ctx, name)
+	rec, err := naming.Find(ctx, b.cat, name)
 	if err != nil {
 		return rec, err
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
@@ -63,7 +63,7 @@ func (b *Backend) findForRedundancy(ctx context.Context, name string, r *atollv1
 	if err != nil {
 		return catalog.Medium{}, err
 	}
-	return b.volumes.FindAny(ctx, name)
+	return naming.Find(ctx, b.cat, name)
 }
 
 // setRedundancyHere is SetRedundancy at the primary. Existing data is converted in the background, and
@@ -77,14 +77,14 @@ func (b *Backend) setRedundancyHere(ctx context.Context, rec catalog.Medium, r *
 	if err != nil {
 		return nil, err
 	}
-	defer b.volumes.Put(o)
+	defer o.Release()
 	var refused error
-	err = o.Medium.Update(ctx, func(m *catalog.Medium) {
+	err = o.Medium().Update(ctx, func(m *catalog.Medium) {
 		refused = settings.Change(m, func(s *settings.Settings) { s.Redundancy = p })
 	})
 	if err = cmp.Or(err, refused); err != nil {
-		return nil, mediaset.Named(fmt.Errorf("set redundancy of volume %q: %w", r.Name, err), rec)
+		return nil, naming.Named(fmt.Errorf("set redundancy of volume %q: %w", r.Name, err), rec)
 	}
-	o.Volume.Reclaim()
-	return b.describe(o.Medium.Info()), nil
+	o.Volume().Reclaim()
+	return b.describe(o.Medium().Info()), nil
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/maintenance"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/offsite"
 	"github.com/atollstore/atoll/internal/settings"
 )
@@ -119,11 +120,11 @@ func (b *Backend) CopyToRemote(ctx context.Context, q *atollv1.CopyToRemoteReque
 
 // findVersionNumber resolves NAME@VERSION. The number is 0 for NAME alone.
 func (b *Backend) findVersionNumber(ctx context.Context, text string) (catalog.Medium, uint64, error) {
-	name, spec, err := mediaset.SplitSpec(text)
+	name, spec, err := naming.SplitSpec(text)
 	if err != nil {
 		return catalog.Medium{}, 0, err
 	}
-	rec, err := b.volumes.FindAny(ctx, name)
+	rec, err := naming.Find(ctx, b.cat, name)
 	if err != nil || spec.IsZero() {
 		return rec, 0, err
 	}
@@ -142,7 +143,7 @@ func (b *Backend) findVersionNumber(ctx context.Context, text string) (catalog.M
 
 // SetRemoteSchedule implements api.Remotes.
 func (b *Backend) SetRemoteSchedule(ctx context.Context, q *atollv1.SetRemoteScheduleRequest) (*atollv1.CopyState, error) {
-	rec, err := b.volumes.FindAny(ctx, q.Name)
+	rec, err := naming.Find(ctx, b.cat, q.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -205,7 +206,7 @@ func (b *Backend) endRemoteSchedule(ctx context.Context, rec catalog.Medium, rem
 		return nil, err
 	}
 	if !b.cat.State().RemoteCopies[catalog.RemoteCopyKey{Medium: rec.ID, Remote: remote}].Scheduled {
-		return nil, fmt.Errorf("%s is not copied to remote %q by schedule: %w", mediaset.Called(rec), remote, atoll.ErrInvalid)
+		return nil, fmt.Errorf("%s is not copied to remote %q by schedule: %w", naming.Called(rec), remote, atoll.ErrInvalid)
 	}
 	c, err := b.cat.UpdateRemoteCopy(ctx, rec, remote, func(c *catalog.RemoteCopy) {
 		c.Scheduled, c.Keep, c.Wanted, c.Interval, c.Error = false, "", 0, 0, ""

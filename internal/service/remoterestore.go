@@ -11,8 +11,9 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/offsite"
 	"github.com/atollstore/atoll/internal/settings"
 )
@@ -107,7 +108,7 @@ func (b *Backend) checkRestoreTarget(ctx context.Context, name, owner string) (a
 	if unfinished {
 		return rec.ID, b.CheckReserved(ctx, name, owner)
 	}
-	return 0, api.WithHint(fmt.Errorf("%s: %w", mediaset.Called(rec), atoll.ErrExist), "a restore never overwrites; choose another name with --as")
+	return 0, api.WithHint(fmt.Errorf("%s: %w", naming.Called(rec), atoll.ErrExist), "a restore never overwrites; choose another name with --as")
 }
 
 // startRestore creates the medium for a copy, and adds the task that fills it to out.
@@ -117,7 +118,7 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 	if err == nil && abandoned != 0 {
 		_, err = b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: m.Name, Id: abandoned.String(), Now: true})
 	}
-	if err = cmp.Or(err, catalog.CheckUserName(m.Owner), b.volumes.Incomplete(&m, c.Meta.Layout, "remote "+q.Remote)); err != nil {
+	if err = cmp.Or(err, catalog.CheckUserName(m.Owner), ingest.Incomplete(b.cat, &m, c.Meta.Layout, "remote "+q.Remote)); err != nil {
 		return err
 	}
 	asked, notes := c.Meta.Settings(), []string(nil)
@@ -135,7 +136,7 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 	}
 	rec, err := medium.Create(ctx, b.volumes.MediumOptions(), m)
 	if err != nil {
-		return mediaset.Named(mediaset.Taken("restore "+mediaset.KindName(m.Kind), m.Name, err), m)
+		return naming.Named(naming.Taken("restore "+naming.KindName(m.Kind), m.Name, err), m)
 	}
 	started, err := b.startJobs(ctx, catalog.RemoteJob{
 		Kind: catalog.JobRestore, Remote: q.Remote, Medium: rec.ID, Name: rec.Name, Version: c.Meta.Version, CopyID: c.ID, Rate: q.Rate, Total: c.Meta.Used,

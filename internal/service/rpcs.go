@@ -11,7 +11,7 @@ import (
 	rpcs "github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 // access is who may make a call. Administrators may make all.
@@ -188,19 +188,19 @@ func find[Q any](fn func(*Backend, context.Context, string, *Q) (catalog.Medium,
 }
 
 func (b *Backend) findMedium(ctx context.Context, name string, _ any) (catalog.Medium, error) {
-	return b.volumes.FindAny(ctx, name)
+	return naming.Find(ctx, b.cat, name)
 }
 
 func (b *Backend) findVolume(ctx context.Context, name string, _ any) (catalog.Medium, error) {
-	return b.volumes.Find(ctx, name)
+	return naming.FindVolume(ctx, b.cat, name)
 }
 
 func (b *Backend) findMediumOrVersion(ctx context.Context, name string, _ any) (catalog.Medium, error) {
-	name, _, err := mediaset.SplitSpec(name)
+	name, _, err := naming.SplitSpec(name)
 	if err != nil {
 		return catalog.Medium{}, err
 	}
-	return b.volumes.FindAny(ctx, name)
+	return naming.Find(ctx, b.cat, name)
 }
 
 func unlessOpening(q any) bool { return !q.(*atollv1.GetVolumeRequest).Open }

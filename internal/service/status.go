@@ -48,7 +48,7 @@ func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error
 func (b *Backend) countMedia(ctx context.Context, out *atollv1.GetStatusResponse) (rising int, err error) {
 	st, count, usual := b.cat.State(), map[catalog.MediumKind]int32{}, b.defaultReplicas()
 	out.Encryption = b.describeEncryption(st)
-	err = b.volumes.EachOf(ctx, "", func(r catalog.Medium) {
+	err = b.cat.EachMedium(ctx, "", func(r catalog.Medium) {
 		if encryptionOf(r) != api.EncryptionOn {
 			out.Encryption.PlaintextMedia++
 		}

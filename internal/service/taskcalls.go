@@ -82,7 +82,7 @@ func (t volumeTask) abort(context.Context) (*atollv1.Task, error) {
 // volumeTasks returns the imports that are under way here, and the reclaiming of deleted versions.
 func (b *Backend) volumeTasks() (out []taskHandle) {
 	add := func(o *mediaset.Handle, kind, id, what string, done, total int64, unit string, since time.Time) {
-		out = append(out, volumeTask{&atollv1.Task{Id: b.taskPrefix() + "-" + kind + "-" + id, What: what, Kind: kind, Medium: o.Name,
+		out = append(out, volumeTask{&atollv1.Task{Id: b.taskPrefix() + "-" + kind + "-" + id, What: what, Kind: kind, Medium: o.Name(),
 			Done: done, Total: total, Unit: unit, State: taskRunning, Started: timestamppb.New(since)}})
 	}
 	for _, o := range b.volumes.Handles() {
@@ -90,16 +90,16 @@ func (b *Backend) volumeTasks() (out []taskHandle) {
 			continue
 		}
 		if s := o.Import(); s != nil {
-			add(o, "import", s.ID, "import to "+o.Name, s.Written(), 0, "bytes", s.Begun)
+			add(o, "import", s.ID(), "import to "+o.Name(), s.Written(), 0, "bytes", s.Begun())
 		}
 		n, since := int64(0), time.Now()
-		for _, v := range o.Volume.Versions() {
+		for _, v := range o.Volume().Versions() {
 			if v.Flags&medium.FlagDeleting != 0 {
 				n, since = n+1, minTime(since, v.Time)
 			}
 		}
 		if n > 0 {
-			add(o, "reap", o.ID.String(), fmt.Sprintf("reclaim deleted versions of %s", o.Name), 0, n, "versions", since)
+			add(o, "reap", o.ID().String(), fmt.Sprintf("reclaim deleted versions of %s", o.Name()), 0, n, "versions", since)
 		}
 	}
 	return out

@@ -14,7 +14,9 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/settings"
 )
@@ -40,13 +42,13 @@ func trashMessage(m catalog.Medium) *atollv1.TrashEntry {
 // because a client that has just disconnected may still be counted.
 func (b *Backend) unused(ctx context.Context, rec catalog.Medium) error {
 	busy := func(what string) error {
-		return api.WithHint(fmt.Errorf("%s %s: %w", mediaset.Called(rec), what, atoll.ErrBusy), "disconnect its clients first")
+		return api.WithHint(fmt.Errorf("%s %s: %w", naming.Called(rec), what, atoll.ErrBusy), "disconnect its clients first")
 	}
-	if err := mediaset.RequireDetached(rec); err != nil {
+	if err := export.RequireDetached(rec); err != nil {
 		return err
 	}
 	for try := 0; ; try++ {
-		n := b.volumes.CountClients(ctx, rec.Name)
+		n := b.opts.Exports.CountClients(ctx, rec.Name)
 		if n == 0 && b.volumes.CloseID(ctx, rec.ID) {
 			return nil
 		}
@@ -110,20 +112,20 @@ func (b *Backend) moveToTrashHere(ctx context.Context, rec catalog.Medium, r *at
 // or the caller asks for immediate deletion.
 func (b *Backend) deleteVolumeHere(ctx context.Context, rec catalog.Medium, r *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error) {
 	if r.Id != "" && r.Id != rec.ID.String() {
-		return nil, fmt.Errorf("%s has the id %v, not %.32q: %w", mediaset.Called(rec), rec.ID, r.Id, atoll.ErrConflict)
+		return nil, fmt.Errorf("%s has the id %v, not %.32q: %w", naming.Called(rec), rec.ID, r.Id, atoll.ErrConflict)
 	}
 	out := &atollv1.DeleteVolumeResponse{Bytes: b.describe(rec).GetLogBytes()}
 	if r.DryRun {
-		if err := cmp.Or(b.refuseInMirror(rec), mediaset.RequireDetached(rec)); err != nil {
+		if err := cmp.Or(b.refuseInMirror(rec), export.RequireDetached(rec)); err != nil {
 			return nil, err
 		}
-		if n := b.volumes.CountClients(ctx, rec.Name); n > 0 {
-			return nil, api.WithHint(fmt.Errorf("%s has %d NBD connections: %w", mediaset.Called(rec), n, atoll.ErrBusy), "disconnect its clients first")
+		if n := b.opts.Exports.CountClients(ctx, rec.Name); n > 0 {
+			return nil, api.WithHint(fmt.Errorf("%s has %d NBD connections: %w", naming.Called(rec), n, atoll.ErrBusy), "disconnect its clients first")
 		}
 		o, err := b.volumes.Acquire(ctx, rec) // Only an open medium reports its size.
 		if err == nil {
 			out.Bytes = b.describe(rec).GetLogBytes()
-			b.volumes.Put(o)
+			o.Release()
 		}
 		return out, nil
 	}
@@ -231,7 +233,7 @@ func (b *Backend) restoreTrashHere(ctx context.Context, old catalog.Medium, r *a
 		err = api.WithHint(fmt.Errorf("restore %q to %q: that name is taken: %w", old.Name, to, atoll.ErrExist), "restore it under another name")
 	}
 	if err != nil {
-		return nil, mediaset.Named(err, old)
+		return nil, naming.Named(err, old)
 	}
 	b.log.Info("medium restored from the trash", "medium", m.ID, "name", m.Name)
 	return b.describeEntry(ctx, catalog.Entry{Path: m.Name, Medium: &m})
@@ -268,7 +270,7 @@ func (b *Backend) PurgeTrash(ctx context.Context, r *atollv1.PurgeTrashRequest) 
 		if err != nil {
 			return nil, err
 		}
-		b.note(ctx, callEvent(m.Name, m.Kind, "delete %s from the trash permanently", mediaset.KindName(m.Kind)))
+		b.note(ctx, callEvent(m.Name, m.Kind, "delete %s from the trash permanently", naming.KindName(m.Kind)))
 		out.Removed++
 		out.Bytes += gone.Trash.Bytes
 		b.log.Info("medium purged from the trash", "medium", m.ID, "name", gone.Name)

@@ -135,7 +135,7 @@ func (b *Backend) countMedium(ctx context.Context, name string) (*atollv1.Volume
 	}
 	v := b.describeAt(localState{}, rec)
 	if b.addHead(v, h); v.MappedBytes == nil && v.ServedBy == "" && b.mayOpenToCount() {
-		err = b.volumes.Visiting(ctx, rec, countWait, func(_ context.Context, o *mediaset.Handle) error {
+		err = b.volumes.Borrow(ctx, rec, countWait, func(_ context.Context, o *mediaset.Handle) error {
 			addSummary(v, o.Summary())
 			return nil
 		})
@@ -154,5 +154,5 @@ func (b *Backend) mayOpenToCount() bool {
 			return false
 		}
 	}
-	return b.opts.Gateway && len(b.volumes.MediaProblems()) == 0 && !b.volumes.ShortOfSpace()
+	return b.opts.Gateway && len(b.volumes.MediaProblems()) == 0 && !b.opts.Quotas.ShortOfSpace()
 }

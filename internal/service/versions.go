@@ -15,9 +15,12 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1/atollv1connect"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/route"
 	"github.com/atollstore/atoll/internal/settings"
 )
@@ -51,24 +54,24 @@ func (b *Backend) use(ctx context.Context, rec catalog.Medium, fn func(*mediaset
 	if err != nil {
 		return err
 	}
-	defer b.volumes.Put(o)
-	if err := b.volumes.Admit(o, ""); err != nil {
+	defer o.Release()
+	if err := o.Admit(""); err != nil {
 		return err
 	}
-	return mediaset.Named(fn(o), rec)
+	return naming.Named(fn(o), rec)
 }
 
 // findVersion finds the medium of NAME@VERSION and refuses a name without a
 // version.
 func (b *Backend) findVersion(ctx context.Context, text string, _ any) (catalog.Medium, error) {
-	name, spec, err := mediaset.SplitSpec(text)
+	name, spec, err := naming.SplitSpec(text)
 	if err == nil && spec.IsZero() {
 		err = fmt.Errorf("%q names no version; want NAME@VERSION: %w", text, atoll.ErrInvalid)
 	}
 	if err != nil {
 		return catalog.Medium{}, err
 	}
-	return b.volumes.FindAny(ctx, name)
+	return naming.Find(ctx, b.cat, name)
 }
 
 // versionMessage describes a version of rec.
@@ -108,7 +111,7 @@ func (b *Backend) CreateVersion(ctx context.Context, r *atollv1.CreateVersionReq
 	recs := make([]catalog.Medium, len(r.Media))
 	for i, name := range r.Media {
 		var err error
-		if recs[i], err = b.volumes.FindAny(ctx, name); err != nil {
+		if recs[i], err = naming.Find(ctx, b.cat, name); err != nil {
 			return nil, err
 		}
 		if slices.ContainsFunc(recs[:i], func(m catalog.Medium) bool { return m.ID == recs[i].ID }) {
@@ -155,7 +158,7 @@ func (b *Backend) awaitReadable(ctx context.Context, recs []catalog.Medium) erro
 // take part, group is what all have in common, and hold keeps the volumes at rest until
 // all are.
 func (b *Backend) createVersions(ctx context.Context, recs []catalog.Medium, r *atollv1.CreateVersionRequest, group string, hold func(context.Context) error) (*atollv1.CreateVersionResponse, error) {
-	defer b.volumes.Timed(recs[0].Kind, "backup")()
+	defer b.opts.Stats.Timed(recs[0].Kind, "backup")()
 	props := map[string]string{}
 	for k, v := range r.Properties {
 		props[k] = v
@@ -169,7 +172,7 @@ func (b *Backend) createVersions(ctx context.Context, recs []catalog.Medium, r *
 	var open []*mediaset.Handle
 	defer func() {
 		for _, o := range open {
-			b.volumes.Put(o)
+			o.Release()
 		}
 	}()
 	opts := make([]volume.BackupOptions, len(recs))
@@ -179,16 +182,16 @@ func (b *Backend) createVersions(ctx context.Context, recs []catalog.Medium, r *
 			return nil, err
 		}
 		open = append(open, o)
-		if err := b.volumes.Admit(o, ""); err != nil {
+		if err := o.Admit(""); err != nil {
 			return nil, err
 		}
 		opts[i] = volume.BackupOptions{Name: r.Name, Memo: r.Memo, Protected: r.Protected, Props: versionProps(rec, props)}
-		if r.Properties[mediaset.PropTemporary] != "" || r.Properties[mediaset.PropMirrorSnapshot] != "" {
+		if r.Properties[mediaset.PropTemporary] != "" || r.Properties[ingest.PropMirrorSnapshot] != "" {
 			opts[i].Flags = medium.FlagInternal
 		}
 	}
 	made, err := mediaset.BackUp(ctx, open, opts, hold)
-	err = mediaset.Named(err, recs...)
+	err = naming.Named(err, recs...)
 	if errors.Is(err, atoll.ErrExist) {
 		err = api.WithHint(err, "choose another name, or delete that version first")
 	}
@@ -207,7 +210,7 @@ func (b *Backend) findWithVersions(ctx context.Context, name string, r *atollv1.
 		return catalog.Medium{}, api.WithHint(fmt.Errorf("versions of %q: want a volume, not its version %q: %w", r.Name, version, atoll.ErrInvalid),
 			fmt.Sprintf("%q shows all of them", "atoll versions "+name))
 	}
-	return b.volumes.FindAny(ctx, name)
+	return naming.Find(ctx, b.cat, name)
 }
 
 // listVersionsHere is ListVersions at the primary.
@@ -216,7 +219,7 @@ func (b *Backend) listVersionsHere(ctx context.Context, rec catalog.Medium, r *a
 	if err != nil {
 		return nil, err
 	}
-	defer b.volumes.Put(o)
+	defer o.Release()
 	children, err := b.clones(ctx, rec.ID)
 	if err != nil {
 		return nil, err
@@ -231,7 +234,7 @@ func (b *Backend) listVersionsHere(ctx context.Context, rec catalog.Medium, r *a
 			continue
 		}
 		if r.Exact {
-			if _, v.Unique, err = o.Volume.Usage(ctx, v.Number); errors.Is(err, atoll.ErrNotExist) {
+			if _, v.Unique, err = o.Volume().Usage(ctx, v.Number); errors.Is(err, atoll.ErrNotExist) {
 				continue // deleted meanwhile
 			}
 			if err != nil {
@@ -276,20 +279,20 @@ func (b *Backend) clones(ctx context.Context, id atoll.MediumID) ([]*atollv1.Chi
 
 // updateVersionHere is UpdateVersion at the primary.
 func (b *Backend) updateVersionHere(ctx context.Context, rec catalog.Medium, r *atollv1.UpdateVersionRequest) (*atollv1.Version, error) {
-	_, spec, err := mediaset.SplitSpec(r.Name)
+	_, spec, err := naming.SplitSpec(r.Name)
 	if err != nil {
 		return nil, err
 	}
 	var out *atollv1.Version
 	err = b.useVersions(ctx, rec, func(o *mediaset.Handle) error {
-		if err := o.Volume.Settled(ctx); err != nil {
+		if err := o.Volume().Settled(ctx); err != nil {
 			return err
 		}
 		v, err := resolveToChange(o, spec)
 		if err != nil {
 			return err
 		}
-		err = o.Medium.Edit(ctx, func(st *medium.State) error {
+		err = o.Medium().Edit(ctx, func(st *medium.State) error {
 			x := st.Find(v.Number)
 			if x == nil || x.Hidden() {
 				return fmt.Errorf("version %d: %w", v.Number, atoll.ErrNotExist)
@@ -314,9 +317,9 @@ func resolveToChange(o *mediaset.Handle, spec medium.VersionSpec) (medium.Versio
 	if err != nil || !spec.Last {
 		return v, err
 	}
-	for _, newer := range mediaset.Visible(o.State()) {
+	for _, newer := range naming.Visible(o.State()) {
 		if newer.Number > v.Number {
-			return v, api.WithHint(fmt.Errorf("%s@last is version %d, but a restore, clone or copy has saved the newer version %d: %w", o.Name, v.Number, newer.Number, atoll.ErrInvalid),
+			return v, api.WithHint(fmt.Errorf("%s@last is version %d, but a restore, clone or copy has saved the newer version %d: %w", o.Name(), v.Number, newer.Number, atoll.ErrInvalid),
 				"name the version by its number")
 		}
 	}
@@ -340,7 +343,7 @@ func change(v *medium.Version, r *atollv1.UpdateVersionRequest) {
 }
 
 func (b *Backend) findToDeleteVersion(ctx context.Context, _ string, r *atollv1.DeleteVersionRequest) (catalog.Medium, error) {
-	name, spec, err := mediaset.SplitSpec(r.Name)
+	name, spec, err := naming.SplitSpec(r.Name)
 	switch {
 	case err != nil:
 	case spec.IsZero() && strings.Contains(r.Name, "@"):
@@ -352,18 +355,18 @@ func (b *Backend) findToDeleteVersion(ctx context.Context, _ string, r *atollv1.
 	if err != nil {
 		return catalog.Medium{}, err
 	}
-	return b.volumes.FindAny(ctx, name)
+	return naming.Find(ctx, b.cat, name)
 }
 
 // deleteVersionHere is DeleteVersion at the primary.
 func (b *Backend) deleteVersionHere(ctx context.Context, rec catalog.Medium, r *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error) {
-	_, spec, err := mediaset.SplitSpec(r.Name)
+	_, spec, err := naming.SplitSpec(r.Name)
 	if err != nil {
 		return nil, err
 	}
 	out := &atollv1.DeleteVersionResponse{}
 	err = b.useVersions(ctx, rec, func(o *mediaset.Handle) error {
-		list := mediaset.Visible(o.State())
+		list := naming.Visible(o.State())
 		if !r.All {
 			v, err := resolveToChange(o, spec)
 			if err != nil {
@@ -383,15 +386,15 @@ func (b *Backend) deleteVersionHere(ctx context.Context, rec catalog.Medium, r *
 func (b *Backend) deleteVersions(ctx context.Context, o *mediaset.Handle, list []medium.Version, dryRun bool, out *atollv1.DeleteVersionResponse) error {
 	for _, v := range list {
 		if v.Flags&medium.FlagProtected != 0 {
-			return api.WithHint(fmt.Errorf("version %s of volume %q is protected: %w", mediaset.VersionLabel(v), o.Name, atoll.ErrBusy), "unprotect it first")
+			return api.WithHint(fmt.Errorf("version %s of volume %q is protected: %w", naming.VersionLabel(v), o.Name(), atoll.ErrBusy), "unprotect it first")
 		}
 	}
 	for _, v := range list {
 		if dryRun {
-			if _, unique, err := o.Volume.Usage(ctx, v.Number); err == nil {
+			if _, unique, err := o.Volume().Usage(ctx, v.Number); err == nil {
 				out.Bytes += max(0, unique)
 			}
-		} else if err := o.Volume.DeleteVersion(ctx, v.Number); err != nil {
+		} else if err := o.Volume().DeleteVersion(ctx, v.Number); err != nil {
 			return err
 		}
 		out.Versions++
@@ -401,7 +404,7 @@ func (b *Backend) deleteVersions(ctx context.Context, o *mediaset.Handle, list [
 
 // releaseVersionHere is ReleaseVersion at the primary.
 func (b *Backend) releaseVersionHere(ctx context.Context, rec catalog.Medium, r *atollv1.ReleaseVersionRequest) (*atollv1.Version, error) {
-	_, spec, err := mediaset.SplitSpec(r.Name)
+	_, spec, err := naming.SplitSpec(r.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -414,12 +417,12 @@ func (b *Backend) releaseVersionHere(ctx context.Context, rec catalog.Medium, r 
 			v, err = mediaset.Resolve(o, spec)
 		}
 		if err == nil {
-			err = o.Volume.Settled(ctx)
+			err = o.Volume().Settled(ctx)
 		}
 		if err != nil {
 			return err
 		}
-		err = o.Medium.Edit(ctx, func(st *medium.State) error {
+		err = o.Medium().Edit(ctx, func(st *medium.State) error {
 			if x := st.Find(v.Number); x == nil || x.Hidden() {
 				return fmt.Errorf("version %d: %w", v.Number, atoll.ErrNotExist)
 			}
@@ -437,25 +440,25 @@ func (b *Backend) releaseVersionHere(ctx context.Context, rec catalog.Medium, r 
 
 // restoreVersionHere is RestoreVersion at the primary.
 func (b *Backend) restoreVersionHere(ctx context.Context, rec catalog.Medium, r *atollv1.RestoreVersionRequest) (*atollv1.RestoreVersionResponse, error) {
-	_, spec, err := mediaset.SplitSpec(r.Name)
+	_, spec, err := naming.SplitSpec(r.Name)
 	if err != nil {
 		return nil, err
 	}
 	out := &atollv1.RestoreVersionResponse{}
 	err = b.use(ctx, rec, func(o *mediaset.Handle) error {
-		defer b.volumes.Timed(rec.Kind, "restore")()
+		defer b.opts.Stats.Timed(rec.Kind, "restore")()
 		v, err := mediaset.Resolve(o, spec)
 		if err != nil {
 			return err
 		}
 		if spec.Last && v.BeforeRestore() {
-			return api.WithHint(fmt.Errorf("%s has only versions that restores saved; name one by its number: %w", mediaset.Called(rec), atoll.ErrInvalid),
+			return api.WithHint(fmt.Errorf("%s has only versions that restores saved; name one by its number: %w", naming.Called(rec), atoll.ErrInvalid),
 				fmt.Sprintf("%q lists them", "atoll versions "+rec.Name))
 		}
-		return b.volumes.WhileDetached(ctx, o, func() error {
+		return export.Of(o).WhileDetached(ctx, func() error {
 			if r.Backup {
 				props := versionProps(rec, map[string]string{medium.PropBeforeRestore: "true"})
-				saved, err := o.Backup(ctx, volume.BackupOptions{Memo: "before the restore of " + mediaset.VersionLabel(v), Props: props})
+				saved, err := o.Backup(ctx, volume.BackupOptions{Memo: "before the restore of " + naming.VersionLabel(v), Props: props})
 				if err != nil {
 					return err
 				}
@@ -464,7 +467,7 @@ func (b *Backend) restoreVersionHere(ctx context.Context, rec catalog.Medium, r 
 			if err := o.Restore(ctx, v.Number); err != nil {
 				return err
 			}
-			o.ReconnectAttachments()
+			export.Of(o).ReconnectAttachments()
 			out.Version = versionMessage(rec, o.State(), v, nil)
 			return nil
 		})
@@ -482,7 +485,7 @@ func (b *Backend) SetSchedule(ctx context.Context, r *atollv1.SetScheduleRequest
 	if err != nil {
 		return nil, err
 	}
-	rec, err := b.volumes.FindAny(ctx, r.Name)
+	rec, err := naming.Find(ctx, b.cat, r.Name)
 	if err != nil {
 		return nil, err
 	}

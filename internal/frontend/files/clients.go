@@ -12,7 +12,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 // remoteMount is a mount on a machine without a server.
@@ -40,13 +40,13 @@ func (f *Mounts) noteRemoteMount(conn net.Conn, id atoll.MediumID, o fuse.Option
 func (f *Mounts) Clients(ctx context.Context, rec catalog.Medium) (out []*atollv1.Client, err error) {
 	own, err := f.ListFileMounts(ctx, nil)
 	for _, m := range own.GetMounts() {
-		if name, version, _ := mediaset.SplitName(m.Name); name == rec.Name {
+		if name, version, _ := naming.SplitName(m.Name); name == rec.Name {
 			out = append(out, &atollv1.Client{Protocol: "mount", Address: m.Dir, Version: version, State: m.State})
 		}
 	}
 	for key := range f.remote.Range {
 		if m := key.(*remoteMount); m.medium == rec.ID {
-			_, version, _ := mediaset.SplitName(m.name)
+			_, version, _ := naming.SplitName(m.name)
 			out = append(out, &atollv1.Client{Protocol: "mount", Address: m.address, Version: version, Since: timestamppb.New(m.since)})
 		}
 	}

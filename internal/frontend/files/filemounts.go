@@ -27,6 +27,7 @@ import (
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/route"
 )
 
@@ -282,8 +283,8 @@ func mountable(dir string) error {
 func (f *Mounts) versions(name string, o *mediaset.Handle) *fuse.Versions {
 	return &fuse.Versions{
 		List: func() (list []string) {
-			for _, x := range mediaset.Visible(o.State()) {
-				list = append(list, mediaset.VersionLabel(x))
+			for _, x := range naming.Visible(o.State()) {
+				list = append(list, naming.VersionLabel(x))
 			}
 			return list
 		},

@@ -157,7 +157,7 @@ func (d *fileGateway) VisitFiles(ctx context.Context, name string, write bool) (
 func (d *fileGateway) FileSystems(ctx context.Context) ([]webfiles.Medium, error) {
 	var out []webfiles.Medium
 	who := auth.Caller(ctx)
-	err := d.mounts.env.Media.EachOf(ctx, catalog.KindFS, func(r catalog.Medium) {
+	err := d.mounts.env.Catalog.EachMedium(ctx, catalog.KindFS, func(r catalog.Medium) {
 		if who.May(auth.Read, r.Owner) {
 			out = append(out, webfiles.Medium{Name: r.Name, Created: r.Created})
 		}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 // sealedPrefix begins a path in the list of mounts that is encrypted, because its file system is.
@@ -23,7 +23,7 @@ func (f *Mounts) sealPath(ctx context.Context, r mountRecord) (string, error) {
 	if r.Path == "" || f.opts.Keys == nil {
 		return "", nil
 	}
-	name, _, _ := mediaset.SplitName(r.Name)
+	name, _, _ := naming.SplitName(r.Name)
 	rec, err := f.env.Catalog.MediumByName(ctx, name)
 	if err != nil || rec.Key == nil {
 		return "", err

@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/frontend"
 	"github.com/atollstore/atoll/internal/gateway/mimei"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/route"
@@ -273,5 +274,5 @@ func (m mimeiBackend) Lock(ctx context.Context, kind mimei.Kind, name string, on
 		return err
 	}
 	defer s.Leave()
-	return m.Media.LockForImport(ctx, &s.EngineHandle, on)
+	return ingest.LockForImport(ctx, &s.EngineHandle, on)
 }

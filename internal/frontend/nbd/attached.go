@@ -6,8 +6,10 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/route"
 )
 
@@ -15,7 +17,7 @@ import (
 // ends with it: the device retries and replays by itself, which is safe because the primary
 // sees its generation.
 func (s *Frontend) openAttached(ctx context.Context, r route.Request, forwarded bool, c *nbd.Session) (nbd.Device, nbd.Info, error) {
-	_, version, importID := mediaset.SplitName(r.Name)
+	_, version, importID := naming.SplitName(r.Name)
 	r.ID = c.Volume
 	rec, err := s.env.Router.Find(ctx, r)
 	switch {
@@ -26,7 +28,7 @@ func (s *Frontend) openAttached(ctx context.Context, r route.Request, forwarded 
 	case rec.State != catalog.MediumLive:
 		return nil, nbd.Info{}, fmt.Errorf("volume %q was removed: %w", rec.Name, atoll.ErrNotExist)
 	}
-	if err := mediaset.RequireRecorded(rec, c.Attachment); err != nil {
+	if err := export.RequireRecorded(rec, c.Attachment); err != nil {
 		return nil, nbd.Info{}, err
 	}
 	if f := s.FollowerOf(rec.ID); f != nil && f.At.Load() != nil { // The device may have used it while the primary was older.
@@ -35,7 +37,7 @@ func (s *Frontend) openAttached(ctx context.Context, r route.Request, forwarded 
 		}
 	}
 	local, remote, err := s.env.Router.Open(ctx, r)
-	info := nbd.Info{Name: rec.Name, Description: mediaset.Describe(rec, 0), ReadOnly: c.ReadOnly}
+	info := nbd.Info{Name: rec.Name, Description: export.Describe(rec, 0), ReadOnly: c.ReadOnly}
 	switch {
 	case err != nil:
 		return nil, nbd.Info{}, err
@@ -49,11 +51,11 @@ func (s *Frontend) openAttached(ctx context.Context, r route.Request, forwarded 
 	case remote != nil:
 		return s.forwardAttached(ctx, remote, c, info)
 	}
-	if info.Epochs, err = s.env.Media.Connect(ctx, local.Open, c); err != nil {
+	if info.Epochs, err = export.Of(local.Open).Connect(ctx, c); err != nil {
 		local.Leave()
 		return nil, nbd.Info{}, err
 	}
-	s.hangupAfter(local.Open.Ended, c)
+	s.hangupAfter(local.Open.Ended(), c)
 	return local.Device, info, nil
 }
 

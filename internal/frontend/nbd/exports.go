@@ -12,8 +12,10 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/route"
 )
 
@@ -86,7 +88,7 @@ func (d exports) only(ctx context.Context, c auth.Credential) (string, error) {
 	}
 	var only string
 	n := 0
-	err = d.s.env.Media.EachOf(ctx, catalog.KindVolume, func(r catalog.Medium) {
+	err = d.s.env.Catalog.EachMedium(ctx, catalog.KindVolume, func(r catalog.Medium) {
 		if who.May(auth.Read, r.Owner) {
 			only, n = r.Name, n+1
 		}
@@ -104,7 +106,7 @@ func (d exports) List(ctx context.Context) ([]nbd.ExportInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	return d.s.env.Media.Exports(ctx, func(r catalog.Medium) bool { return who.May(auth.Read, r.Owner) })
+	return d.s.cfg.Volumes.List(ctx, func(r catalog.Medium) bool { return who.May(auth.Read, r.Owner) })
 }
 
 // Stat implements nbd.Exports.
@@ -113,7 +115,7 @@ func (d exports) Stat(ctx context.Context, name string) (nbd.Info, error) {
 	if err != nil {
 		return nbd.Info{}, err
 	}
-	return d.s.env.Media.Stat(ctx, r.Name)
+	return d.s.cfg.Volumes.Stat(ctx, r.Name)
 }
 
 // Contexts implements nbd.ContextLister.
@@ -122,7 +124,7 @@ func (d exports) Contexts(ctx context.Context, name string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, version, _ := mediaset.SplitName(r.Name)
+	_, version, _ := naming.SplitName(r.Name)
 	if _, forwarded := d.credential(ctx); version == "" && !forwarded {
 		// A server that forwards has already found this one to be the primary.
 		n, err := d.s.env.Router.OwnerOf(ctx, rec.ID)
@@ -133,7 +135,7 @@ func (d exports) Contexts(ctx context.Context, name string) ([]string, error) {
 			return contextsAt(ctx, n, rec.Name)
 		}
 	}
-	return d.s.env.Media.Contexts(ctx, r.Name)
+	return d.s.cfg.Volumes.Contexts(ctx, r.Name)
 }
 
 // contextsAt asks a volume's primary for the contexts besides base:allocation.
@@ -160,14 +162,14 @@ func (d exports) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, e
 	if session != nil && !session.Gateway {
 		return d.s.openAttached(ctx, r, forwarded, session)
 	}
-	vol, version, _ := mediaset.SplitName(r.Name)
+	vol, version, _ := naming.SplitName(r.Name)
 	if version == "" && !forwarded { // The clients of a volume share a follower, which opens it.
 		rec, err := d.s.env.Router.Find(ctx, r)
 		if err != nil {
 			return nil, nbd.Info{}, explain(err)
 		}
 		if !mediaset.Mirrored(rec) {
-			info := nbd.Info{Name: rec.Name + strings.TrimPrefix(r.Name, vol), Description: mediaset.Describe(rec, 0)}
+			info := nbd.Info{Name: rec.Name + strings.TrimPrefix(r.Name, vol), Description: export.Describe(rec, 0)}
 			dev, err := d.s.followers.open(ctx, rec, info.Name)
 			return dev, info, err
 		}
@@ -184,10 +186,10 @@ func (d exports) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, e
 	case local.Open == nil:
 		return local.Device, local.Info, nil
 	}
-	info := nbd.Info{Name: r.Name, Description: mediaset.Describe(local.Rec, 0)}
+	info := nbd.Info{Name: r.Name, Description: export.Describe(local.Rec, 0)}
 	if session == nil {
-		local.Open.AwaitReplay(ctx)
-	} else if info.Epochs, err = d.s.env.Media.Connect(ctx, local.Open, session); err != nil {
+		export.Of(local.Open).AwaitReplay(ctx)
+	} else if info.Epochs, err = export.Of(local.Open).Connect(ctx, session); err != nil {
 		local.Leave()
 		return nil, nbd.Info{}, err
 	}
@@ -204,5 +206,5 @@ func (d exports) Release(dev nbd.Device) {
 		d.s.followers.release(f)
 		return
 	}
-	d.s.env.Media.Release(dev)
+	export.Release(dev)
 }

@@ -15,10 +15,12 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/quota"
 	"github.com/atollstore/atoll/internal/replay"
 	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/route"
@@ -328,14 +330,14 @@ func (f *FailoverDevice) setTarget(at, last *Target) {
 	if f.dev == nil {
 		f.dev = f
 		if o, is := at.Device.(*localDevice); is { // A request is throttled once, not once for each of its parts.
-			f.limits, at.Device = o.Limits, o.Raw
+			f.limits, at.Device = quota.Of(o.Handle).Throttle(), export.Of(o.Handle).Unthrottled()
 			f.dev = nbd.Limited(f, f.limits)
 		}
 		fs.mu.Lock()
 		fs.mu.devs[f.dev] = f
 		fs.mu.Unlock()
 	} else if o, is := at.Device.(*localDevice); is {
-		at.Device = o.Dev
+		at.Device = export.Of(o.Handle).Device()
 	}
 	f.At.Store(at)
 	if remote, is := at.Device.(*remoteDevice); is && at.replays {
@@ -365,7 +367,7 @@ func (f *FailoverDevice) giveUp(err error) {
 	}
 	fs.mu.Unlock()
 	fs.s.env.Log.Warn("clients of a volume disconnected", "medium", f.Rec.ID, "name", f.Rec.Name, "err", err)
-	fs.s.env.Media.DropClients(f.dev)
+	fs.s.nbd.Drop(f.dev)
 }
 
 // durable reports whether the clients lose nothing when the primary of a target dies. Clients of this server's own
@@ -456,11 +458,11 @@ func (f *FailoverDevice) connect(ctx context.Context, fromRemote bool) (*Target,
 	if primary == nil {
 		o := local.Open
 		at := &Target{
-			Device: &localDevice{o.Dev, o}, epoch: o.Medium.Epoch(), leave: local.Leave,
-			Gone: func() bool { return !o.Medium.Valid() },
+			Device: &localDevice{export.Of(o).Device(), o}, epoch: o.Medium().Epoch(), leave: local.Leave,
+			Gone: func() bool { return !o.Medium().Valid() },
 		}
 		if !fromRemote {
-			o.AwaitReplay(ctx)
+			export.Of(o).AwaitReplay(ctx)
 		} else if err := f.connectHere(ctx, at, o); err != nil {
 			local.Leave()
 			return nil, err

@@ -1,6 +1,7 @@
 package nbd
 
 import (
+	"context"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,8 +18,17 @@ import (
 // ALPN names the NBD gateway among servers.
 const ALPN = "atoll-nbd/1"
 
+// Volumes is the part of export.Service that the frontend uses. It has no way to open a volume.
+type Volumes interface {
+	SetNBD(*nbd.Server)
+	List(ctx context.Context, seen func(catalog.Medium) bool) ([]nbd.ExportInfo, error)
+	Stat(ctx context.Context, name string) (nbd.Info, error)
+	nbd.ContextLister
+}
+
 // Config holds the settings of the NBD gateway.
 type Config struct {
+	Volumes                Volumes
 	Addr, Socket           string                   // Addr is the TCP address, or empty. Socket is the Unix socket.
 	Reach                  func(addr string) string // Reach returns the address by which others reach addr.
 	Login                  listen.Login             // Login says whether TCP clients must be users or have keys.

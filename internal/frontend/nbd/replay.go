@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/replay"
@@ -96,7 +97,7 @@ func (f *FailoverDevice) nextAttachment(claim bool) *nbd.Attachment {
 func (f *FailoverDevice) connectHere(ctx context.Context, at *Target, o *mediaset.Handle) error {
 	ended := make(chan struct{})
 	session := &nbd.Session{Attachment: *f.nextAttachment(false), Ended: ended, Hangup: sync.OnceFunc(func() { close(ended) })}
-	epochs, err := f.set.s.env.Media.Connect(ctx, o, session)
+	epochs, err := export.Of(o).Connect(ctx, session)
 	if at.since = epochs.Since; err != nil || epochs.Role != nbd.SoleWriter {
 		session.Hangup()
 		return err

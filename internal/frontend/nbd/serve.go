@@ -34,7 +34,7 @@ func (s *Frontend) Start(ctx context.Context, env *frontend.Env) error {
 	}
 	o.Listeners = append(o.Listeners, env.Listen.Peer(ALPN))
 	s.nbd = nbd.Serve(o)
-	env.Media.SetNBD(s.nbd)
+	s.cfg.Volumes.SetNBD(s.nbd)
 	s.started.Store(true)
 	return nil
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/naming"
 )
 
 // Clients lists the clients of this server that have selected a database or a version of it.
@@ -17,7 +17,7 @@ func (s *Frontend) Clients(ctx context.Context, rec catalog.Medium) (out []*atol
 		if c.User == trusted {
 			c.User = catalog.Root
 		}
-		if name, version, _ := mediaset.SplitName(request(c.User, c.Database).Name); name == rec.Name {
+		if name, version, _ := naming.SplitName(request(c.User, c.Database).Name); name == rec.Name {
 			out = append(out, &atollv1.Client{Protocol: "redis", Address: c.Peer, User: c.User, Name: c.Name, Version: version, Since: timestamppb.New(c.Since)})
 		}
 	}

@@ -116,7 +116,7 @@ func (s *Frontend) trySwap(ctx context.Context, a, b route.Request) error {
 	if first.Open == second.Open { // Another swap came between the two.
 		return mediaset.ErrMoved
 	}
-	return s.env.Media.SwapNames(ctx, &first.EngineHandle, &second.EngineHandle)
+	return first.SwapNames(ctx, &second.EngineHandle)
 }
 
 // bringHere opens a database at this server, and moves it here if it has another primary.

@@ -16,6 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/dbtransfer"
 	"github.com/atollstore/atoll/internal/gateway/resp"
+	"github.com/atollstore/atoll/internal/ingest"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/route"
@@ -163,7 +164,7 @@ func (s *Frontend) importFiles(ctx context.Context, local *route.Local, q dbtran
 		err = resp.CheckEmpty(ctx, local.Engine.(*db.DB))
 	}
 	if err == nil {
-		_, err = s.env.Media.ImportDatabase(ctx, &local.EngineHandle, func(d *db.DB) (err error) {
+		_, err = ingest.ImportDatabase(ctx, &local.EngineHandle, func(d *db.DB) (err error) {
 			done, err = s.gateway.Import(ctx, d, resp.ImportOptions{Database: q.Number, Overwrite: q.Overwrite, Lossy: q.Lossy}, conn.NextFile)
 			return err
 		})
@@ -206,7 +207,7 @@ func (s *Frontend) replace(ctx context.Context, user, name string, load func(*db
 	}
 	d := local.Engine.(*db.DB)
 	if err = mediaset.RefuseReceiving(local.Rec); err == nil && load != nil {
-		d, err = s.env.Media.ImportDatabase(ctx, &local.EngineHandle, load)
+		d, err = ingest.ImportDatabase(ctx, &local.EngineHandle, load)
 	}
 	if err != nil {
 		local.Leave()

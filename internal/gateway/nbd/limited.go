@@ -16,6 +16,14 @@ import (
 // who open dev.
 func Limited(dev Device, q *qos.Throttle) Device { return &limited{Device: dev, q: q} }
 
+// Unlimited returns the device that Limited has wrapped, or dev itself.
+func Unlimited(dev Device) Device {
+	if l, ok := dev.(*limited); ok {
+		return l.Device
+	}
+	return dev
+}
+
 // limited is a device with limits. It is as versioned as the device in it.
 type limited struct {
 	Device

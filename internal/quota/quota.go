@@ -1,0 +1,292 @@
+package quota
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// A medium may have a quota, and a user one for all media that are theirs. What
+// counts is one copy of what the working state and all versions refer to; so
+// overwriting takes nothing more, unless a version keeps what was there. The owner
+// of a medium counts, tells the catalog, and learns from there what the user's
+// other media take. When a quota is used up, what takes more room is refused;
+// reading, deleting and discarding go on.
+
+const (
+	// tallyEvery is how often a server counts what its open media take and asks
+	// for the quotas.
+	tallyEvery = 5 * time.Second
+	// dbEvery is how often databases hear whether there is room, and dbLeast what has
+	// to be left, for what they write until they hear it.
+	dbEvery = time.Second
+	dbLeast = 4 << 20
+	// tallySum is for how long a medium is full without being counted again.
+	tallySum = time.Second / 2
+	// tallyLimit bounds the wait for a checkpoint.
+	tallyLimit = 10 * time.Second
+	// A change of what a medium takes is told at once if it is as much as this, or
+	// this part of all; a smaller one when it has come to rest.
+	tallyBytes = 16 << 20
+	tallyPart  = 64
+)
+
+// Account is how much more may be written to an open medium. What is newer than
+// the last checkpoint counts in full, also where it replaced something; so before
+// anything is refused there is a checkpoint, which tells exactly.
+type Account struct {
+	service  *Service
+	handle   *mediaset.Handle
+	throttle *qos.Throttle
+
+	takes func() (exact, since int64) // as of the last checkpoint, and what was written since
+	sum   func(context.Context) error // makes a checkpoint
+
+	bound atomic.Bool   // there is a quota
+	left  atomic.Int64  // until it is counted anew
+	turn  chan struct{} // of those who count; also guards the fields below
+	full  error         // why nothing may be written
+	until time.Time     // for so long full stands
+	name  string
+	own   int64 // the medium's quota, 0: none
+	user  string
+	users int64 // the user's quota, 0: none
+	other int64 // what the user's other media take
+	told  int64 // what the catalog knows of this one, -1: nothing
+	seen  int64 // at the last tally
+
+	versions versionSpace
+}
+
+// NewAccount begins with the medium's own quota; that of its user comes with the
+// first tally.
+func (s *Service) NewAccount(o *mediaset.Handle) mediaset.Quota {
+	rec := o.Medium().Info()
+	a := &Account{
+		service: s, handle: o, throttle: qos.New(),
+		takes: func() (int64, int64) { return o.Medium().Stats().Live, o.Volume().Stats().LogBytes },
+		sum:   o.Volume().Checkpoint, turn: make(chan struct{}, 1), told: -1,
+		name: rec.Name, own: settings.Of(rec).Quota,
+	}
+	a.bound.Store(a.own > 0)
+	a.ApplyLimits(rec)
+	return a
+}
+
+// Reserve asks for n bytes. ErrNoSpace says whose quota is used up.
+func (a *Account) Reserve(ctx context.Context, n int64) error {
+	if !a.bound.Load() || a.left.Add(-n) >= 0 {
+		return nil
+	}
+	select {
+	case a.turn <- struct{}{}:
+		defer func() { <-a.turn }()
+		return a.count(ctx)
+	case <-ctx.Done():
+		return fmt.Errorf("compute the usage of %q: %w", a.name, atoll.ErrTimeout)
+	}
+}
+
+// Space implements mediaset.Quota.
+func (a *Account) Space() (total, free int64) {
+	total, free = math.MaxInt64/2, math.MaxInt64/2
+	if !a.bound.Load() {
+		return total, free
+	}
+	ctx, done := context.WithTimeout(context.Background(), tallyLimit)
+	defer done()
+	select {
+	case a.turn <- struct{}{}:
+		defer func() { <-a.turn }()
+	case <-ctx.Done():
+		return total, 0 // who counts has not come to an end: it is not known to fit
+	}
+	if a.count(ctx) != nil {
+		free = 0
+	}
+	for _, q := range []int64{a.own, a.users} {
+		if q > 0 {
+			total = min(total, q)
+		}
+	}
+	return total, max(0, min(free, a.left.Load()))
+}
+
+// count finds out what is left. The caller has the turn.
+func (a *Account) count(ctx context.Context) error {
+	if time.Now().Before(a.until) {
+		return a.full
+	}
+	exact, since := a.takes()
+	left, full := a.over(exact + since)
+	if full != nil && since > 0 {
+		if err := a.sum(ctx); err != nil {
+			return err
+		}
+		exact, _ = a.takes()
+		if left, full = a.over(exact); full == nil {
+			left = max(left, tallyBytes) // or whoever overwrites would wait for one after the other
+		}
+	}
+	if a.full = full; full != nil {
+		a.until = time.Now().Add(tallySum)
+	}
+	a.left.Store(left)
+	a.bound.Store(a.own > 0 || a.users > 0)
+	return full
+}
+
+// over compares what the medium takes with the quotas. The caller has the turn.
+func (a *Account) over(live int64) (left int64, full error) {
+	left = math.MaxInt64
+	if a.own > 0 {
+		if left = a.own - live; left <= 0 {
+			full = fmt.Errorf("the quota of %q, %d bytes, is used up: %w", a.name, a.own, atoll.ErrNoSpace)
+		}
+	}
+	if l := a.users - a.other - live; a.users > 0 && l < left {
+		left = l
+		if l <= 0 {
+			full = fmt.Errorf("the quota of user %q, %d bytes, is used up: %w", a.user, a.users, atoll.ErrNoSpace)
+		}
+	}
+	return left, full
+}
+
+// Run counts what open media take, until ctx ends.
+func (s *Service) Run(ctx context.Context) {
+	t, often := time.NewTicker(tallyEvery), time.NewTicker(dbEvery)
+	defer t.Stop()
+	defer often.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-often.C:
+			s.tellDatabases()
+			continue
+		case <-t.C:
+		}
+		pass, done := context.WithTimeout(ctx, time.Minute)
+		if err := s.UpdateAll(pass); err != nil && ctx.Err() == nil {
+			s.opts.Log.Debug("quotas not looked at", "err", err)
+		}
+		done()
+	}
+}
+
+// tellDatabases says to open databases whether their quotas are used up. They cannot
+// wait for a count before each change.
+func (s *Service) tellDatabases() {
+	for _, o := range s.opts.Handles() {
+		if o.Usable() {
+			Of(o).NotifyEngine()
+		}
+	}
+}
+
+// NotifyEngine implements mediaset.Quota.
+func (a *Account) NotifyEngine() {
+	if d, ok := a.handle.Slot().Engine().(*db.DB); ok {
+		_, free := a.Space()
+		d.SetFull(free < dbLeast)
+	}
+}
+
+// UpdateAll brings the allowances of all open media up to date.
+func (s *Service) UpdateAll(ctx context.Context) error {
+	users := map[string]*holdings{}
+	var errs []error
+	open := slices.DeleteFunc(s.opts.Handles(), func(o *mediaset.Handle) bool { return !o.Usable() })
+	ids := make([]atoll.MediumID, len(open))
+	for i, o := range open {
+		ids[i] = o.ID()
+	}
+	recs, err := s.cat.MediaOf(ctx, ids)
+	if err != nil {
+		return err
+	}
+	for _, o := range open {
+		if rec, is := recs[o.ID()]; is {
+			errs = append(errs, s.tallyOne(ctx, o, rec, users))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// Recount applies the quota in rec to an open medium, and returns what that takes.
+func (a *Account) Recount(ctx context.Context, rec catalog.Medium) (used int64, err error) {
+	used, _ = a.takes()
+	return used, a.service.tallyOne(ctx, a.handle, rec, map[string]*holdings{})
+}
+
+// holdings is what a user has.
+type holdings struct {
+	quota int64
+	media map[atoll.MediumID]int64 // nil where there is no quota
+}
+
+// tallyOne brings the allowance of a medium, whose record is rec, up to date.
+func (s *Service) tallyOne(ctx context.Context, o *mediaset.Handle, rec catalog.Medium, users map[string]*holdings) error {
+	a := Of(o)
+	select {
+	case a.turn <- struct{}{}:
+		defer func() { <-a.turn }()
+	case <-ctx.Done():
+		return fmt.Errorf("compute the usage of %q: %w", rec.Name, atoll.ErrTimeout)
+	}
+	exact, since := a.takes()
+	live := exact + since
+	far := max(live-a.told, a.told-live)
+	if a.versions.update(o, exact, since) || a.told < 0 || far >= max(tallyBytes, live/tallyPart) || far > 0 && live == a.seen {
+		if err := s.cat.ReportUsage(ctx, rec, catalog.Usage{Bytes: live, VersionBytes: a.versions.bytes}); err != nil {
+			return err
+		}
+		a.told, a.versions.reported = live, a.versions.bytes
+	}
+	a.seen = live
+	h := users[rec.Owner]
+	if h == nil {
+		var err error
+		if h, err = s.holdings(ctx, rec.Owner); err != nil {
+			return err
+		}
+		users[rec.Owner] = h
+	}
+	a.other = 0
+	for id, n := range h.media {
+		if id != o.ID() {
+			a.other += n
+		}
+	}
+	a.name, a.own, a.user, a.users, a.until = rec.Name, settings.Of(rec).Quota, rec.Owner, h.quota, time.Time{}
+	if err := a.count(ctx); err != nil && !errors.Is(err, atoll.ErrNoSpace) {
+		return err
+	}
+	return nil
+}
+
+// holdings asks the catalog for a user's quota, and if there is one for what it
+// counts.
+func (s *Service) holdings(ctx context.Context, user string) (*holdings, error) {
+	u, err := s.cat.User(ctx, user)
+	if errors.Is(err, atoll.ErrNotExist) {
+		return &holdings{}, nil
+	}
+	h := &holdings{quota: u.Quota}
+	if err == nil && u.Quota > 0 {
+		h.media, err = s.cat.Usages(ctx, user)
+	}
+	return h, err
+}
