@@ -25,9 +25,9 @@ var (
 	copiesFiles  = flag.Int("files", 1_000_000, "the number of its files")
 )
 
-// BenchmarkCopies measures a medium's first copy to Garage, and the next after 1 % of it has
-// changed, beside restic on the same bytes. Both compress and encrypt. Each iteration is a round.
-// It is no scenario of the command because only tests may import s3test.
+// BenchmarkCopies measures a medium's first copy to Garage, and the next after 1 % of it has changed, beside restic on
+// the same bytes. Both compress and encrypt. Each iteration is a round. It is not a scenario of the bench command
+// because only tests may import s3test.
 func BenchmarkCopies(b *testing.B) {
 	if installed("restic") != nil || s3test.Program(string(s3test.Garage)) == "" {
 		b.Skip("needs restic and garage; run ATOLL_LONG=1 make packages")
@@ -44,13 +44,13 @@ func BenchmarkCopies(b *testing.B) {
 					b.Fatal(err)
 				}
 			}
-			b.ReportMetric(0, "ns/op") // most of a round is its set-up
+			b.ReportMetric(0, "ns/op") // Most of a round is its set-up.
 			bench.table.print(os.Stdout, "copies: "+data.name())
 		})
 	}
 }
 
-// copySteps are the states of a dataset, with the goals for their copies as shares of restic's time.
+// copySteps lists the states of a dataset, with the goal for each copy as a fraction of restic's time.
 var copySteps = [...]struct {
 	text string
 	most float64
@@ -70,7 +70,7 @@ type toolMaker func(ctx context.Context, undo *cleanups, server *s3test.Server, 
 
 type copyCost struct{ seconds, bytes float64 }
 
-// copiesRound has the tools take turns, so that the disk holds the data of only one.
+// copiesRound runs the tools one after another, so that the disk holds the data of only one.
 func (b *versionsBench) copiesRound(ctx context.Context, data dataset, round int) (err error) {
 	var costs [2][len(copySteps)]copyCost
 	for _, i := range []int{round % 2, 1 - round%2} {

@@ -16,7 +16,7 @@ import (
 // dataset is what BenchmarkCopies copies. Step 0 writes all of it, and step 1 a scattered
 // hundredth. The bytes are the same in every run, and neither repeat nor compress.
 type dataset interface {
-	// name is also that of its medium.
+	// name returns the name of the dataset and of its medium.
 	name() string
 	toAtoll(ctx context.Context, c *cluster, step int) error
 	toPath(ctx context.Context, path string, step int) error

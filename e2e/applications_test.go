@@ -22,7 +22,7 @@ import (
 type application struct {
 	name     string
 	jobs     io.Writer
-	given    atomic.Int64 // jobs
+	given    atomic.Int64 // given counts the jobs sent to the producer.
 	out, log syncBuffer
 }
 
@@ -57,7 +57,7 @@ func startApplication(t *testing.T, interpreter, file string, env []string, port
 		}()
 		t.Cleanup(func() {
 			stopped.Store(true)
-			_ = cmd.Process.Kill() // it may have ended
+			_ = cmd.Process.Kill() // The process may have exited.
 			<-ended
 		})
 	}
@@ -111,7 +111,7 @@ func TestRedisApplications(t *testing.T) {
 			for tick := time.Tick(250 * time.Millisecond); ; {
 				for _, a := range apps {
 					if !withhold.Load() || !a.losesPops() {
-						fmt.Fprintln(a.jobs, a.given.Add(1)-1) // a producer that has ended is reported elsewhere
+						fmt.Fprintln(a.jobs, a.given.Add(1)-1) // A producer that has ended is reported elsewhere.
 					}
 				}
 				select {

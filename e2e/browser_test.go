@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// The widths of a desktop's window and of a phone, in CSS pixels.
+// These are the widths of a desktop's window and of a phone, in CSS pixels.
 const (
 	desktopWidth = 1280
 	phoneWidth   = 390
@@ -27,8 +27,8 @@ type browser struct {
 	tools *devtools
 
 	mu            sync.Mutex
-	origins       []string // of the servers that it has visited
-	faults        []string // script errors, requests to elsewhere, and refusals
+	origins       []string // origins lists the servers that the browser has visited.
+	faults        []string // faults holds script errors, requests to other sites, and refusals.
 	allowRefusals bool
 }
 
@@ -62,12 +62,12 @@ func (b *browser) visit(s *server) {
 
 func (b *browser) origin() string { return "http://" + b.s.api() }
 
-// load loads the console anew, as when the user follows a link from elsewhere.
+// load loads the console again, as when the user follows a link from elsewhere.
 func (b *browser) load(address string) {
 	b.t.Helper()
 	var current string
 	b.eval(`globalThis.outdated = true; location.origin`, &current)
-	if current == b.origin() { // a navigation would only change the fragment
+	if current == b.origin() { // A navigation would only change the fragment.
 		b.eval(fmt.Sprintf(`history.pushState(null, '', %s)`, js("/"+address)), nil)
 		b.send("Page.reload", nil, nil)
 	} else {
@@ -88,7 +88,7 @@ func (b *browser) watch(method string, raw json.RawMessage) {
 			Status int
 		}
 	}
-	_ = json.Unmarshal(raw, &event) // other events have other types under these names
+	_ = json.Unmarshal(raw, &event) // Other events have other types under these names.
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch method {
@@ -96,7 +96,7 @@ func (b *browser) watch(method string, raw json.RawMessage) {
 		b.faults = append(b.faults, "script error: "+string(raw))
 	case "Runtime.consoleAPICalled":
 		b.faults = append(b.faults, "a script logged: "+string(raw))
-	case "Log.entryAdded": // such as a breach of the content security policy
+	case "Log.entryAdded": // An example is a violation of the content security policy.
 		if event.Entry.Level == "error" && event.Entry.Source != "network" {
 			b.faults = append(b.faults, "the browser logged: "+string(raw))
 		}
@@ -134,7 +134,7 @@ func (b *browser) expectRefusals(expect bool) {
 // run runs a subtest, which begins logged in as root in a wide window.
 func (b *browser) run(name string, test func(*browser)) { b.runAs("root", name, test) }
 
-// runAs is run for root or for plainUser.
+// runAs is like run, but logs in as root or as plainUser.
 func (b *browser) runAs(user, name string, test func(*browser)) {
 	outer, s := b.t, b.s
 	defer func() { b.t, b.s, s.t = outer, s, outer }()
@@ -157,7 +157,7 @@ func (b *browser) runAs(user, name string, test func(*browser)) {
 			b.logIn(user, plainPassword)
 		}
 		test(b)
-		b.eval("0", nil) // events that are on their way arrive before the answer
+		b.eval("0", nil) // Events that are on their way arrive before the answer.
 	})
 }
 
@@ -195,7 +195,7 @@ func (b *browser) eval(expression string, out any) {
 
 // js writes values as the arguments of a JavaScript call.
 func js(values ...any) string {
-	text, _ := json.Marshal(values) // the tests pass only plain data
+	text, _ := json.Marshal(values) // The tests pass only plain data.
 	return string(text[1 : len(text)-1])
 }
 
@@ -210,7 +210,7 @@ func (b *browser) repeat(call string) {
 	for begin := time.Now(); ; {
 		var obstacle string
 		if err := b.tryEval("repeatStep(1000, steps => steps."+call+")", &obstacle); err != nil {
-			obstacle = err.Error() // as while the document is replaced
+			obstacle = err.Error() // Evaluation fails while the document is being replaced.
 			time.Sleep(50 * time.Millisecond)
 		}
 		faults := b.takeFaults()
@@ -219,7 +219,7 @@ func (b *browser) repeat(call string) {
 		}
 		if len(faults) > 0 || time.Since(begin) > browserPatience() {
 			var page string
-			_ = b.tryEval("location.hash + '\\n' + [...document.querySelectorAll('dialog, #corner, main')].map(e => e.innerText).join(' | ').replace(/\\s+/g, ' ').slice(0, 3000)", &page) // only to explain
+			_ = b.tryEval("location.hash + '\\n' + [...document.querySelectorAll('dialog, #corner, main')].map(e => e.innerText).join(' | ').replace(/\\s+/g, ' ').slice(0, 3000)", &page) // The text only explains the failure.
 			b.t.Fatalf("%s: %s\n%s\nThe page: %s", call, obstacle, strings.Join(faults, "\n"), page)
 		}
 	}
@@ -234,7 +234,7 @@ func browserPatience() time.Duration {
 	return patience
 }
 
-// open goes to an address such as "#volumes", and waits until its page has been drawn anew.
+// open goes to an address such as "#volumes", and waits until its page has been redrawn.
 func (b *browser) open(address string) {
 	b.t.Helper()
 	b.eval(fmt.Sprintf(`forgetMessages(); history.pushState(null, '', %s); dispatchEvent(new Event('hashchange'))`, js(address)), nil)
@@ -247,7 +247,7 @@ func (b *browser) see(texts ...string) {
 	b.step("see", "body", texts, true)
 }
 
-// seeIn is see for the elements that a CSS selector finds.
+// seeIn is like see, but looks only in the elements that match a CSS selector.
 func (b *browser) seeIn(selector string, texts ...string) {
 	b.t.Helper()
 	b.step("see", selector, texts, true)
@@ -274,7 +274,7 @@ func (b *browser) click(labels ...string) {
 	}
 }
 
-// clickNear is click within the smallest row, list item or card that shows the text.
+// clickNear is like click, but looks only in the smallest row, list item or card that shows the text.
 func (b *browser) clickNear(text, label string) {
 	b.t.Helper()
 	b.step("clickNear", text, label)

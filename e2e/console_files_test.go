@@ -132,10 +132,10 @@ func consoleFileHistory(b *browser) {
 	b.see("There is no directory")
 	b.open("#files/" + name + "@last:/docs")
 	b.clickNear("lost.txt", "Restore…")
-	b.call("VersionService/CreateVersion", params{"media": []string{name}}, nil) // "last" moves on; the page does not
+	b.call("VersionService/CreateVersion", params{"media": []string{name}}, nil) // "last" moves on; the page does not.
 	b.submit("Restore")
 	b.wantFile(name+":/docs/lost.txt", "precious")
-	b.wantFile(name+":/docs/notes.txt", "milk\nbutter\nflour\n") // only that one file
+	b.wantFile(name+":/docs/notes.txt", "milk\nbutter\nflour\n") // Only that one file is restored.
 
 	b.open("#medium/" + name)
 	b.click("Actions for "+name+"@monday", "Changes since")
@@ -147,7 +147,7 @@ func consoleFileHistory(b *browser) {
 	b.submit("Close")
 	b.clickNear("notes.txt", "Restore…")
 	b.submit("Restore")
-	b.seeNo("notes.txt", "lost.txt") // a restored file is no change
+	b.seeNo("notes.txt", "lost.txt") // A restored file is no change.
 	b.wantFile(name+":/docs/notes.txt", "milk\neggs\nflour\n")
 	b.fill("Compare", "")
 	b.see("Upload…")

@@ -125,7 +125,7 @@ func consoleKeys(b *browser) {
 	b.seeIn(".medium-health", "healthy", "if any 2 nodes fail", "Node 3", "Redis")
 	if b.user() == "root" {
 		b.seeIn(".medium-health", "<b>worker</b>")
-	} else { // the client is root's
+	} else { // The Redis client belongs to root.
 		b.seeIn(".medium-health", "not shown")
 	}
 }
@@ -136,7 +136,7 @@ func consoleNodes(b *browser) {
 	b.click("Add a machine…")
 	b.seeIn("dialog", "atoll server --join "+b.s.api()+" --token ", "loopback")
 	b.click("Close", "Actions for node 3", "Drain…", "Drain")
-	b.seeIn("dialog .error", "node") // three replicas need all three
+	b.seeIn("dialog .error", "node") // Three replicas need all three.
 	b.click("Cancel", "Add a disk…")
 	b.fill("Directory", "relative")
 	b.click("Add")
@@ -171,7 +171,7 @@ func consoleDegraded(b *browser) {
 	if err := os.MkdirAll(d.data, 0o700); err != nil {
 		b.t.Fatal(err)
 	}
-	for name, content := range map[string][]byte{"demo": nil, "history": recorded.Encode(dayOfHistory())} { // as an earlier demo left them
+	for name, content := range map[string][]byte{"demo": nil, "history": recorded.Encode(dayOfHistory())} { // The files are as an earlier demo would leave them.
 		if err := os.WriteFile(filepath.Join(d.data, name), content, 0o600); err != nil {
 			b.t.Fatal(err)
 		}
@@ -182,7 +182,7 @@ func consoleDegraded(b *browser) {
 
 	b.open("#?range=86400s")
 	b.seeIn(".chart", "MiB/s", "4K/s", "ms", "Volume reads")
-	b.until(`document.querySelector('.chart .line').getAttribute('d').match(/M/g).length >= 2`) // the gap
+	b.until(`document.querySelector('.chart .line').getAttribute('d').match(/M/g).length >= 2`) // The gap splits the line.
 	b.eval(`document.querySelector('.plot').focus()`, nil)
 	b.press("ArrowLeft", "ArrowLeft", "ArrowLeft", "ArrowLeft", "ArrowLeft", "ArrowLeft")
 	b.until(`document.querySelector('.moment').textContent && /Read [\d.]+ MiB/.test(document.querySelector('.legend').textContent)`)

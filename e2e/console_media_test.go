@@ -18,7 +18,7 @@ func (b *browser) medium(name string) (m consoleMedium) {
 	return m
 }
 
-// A volume's life, from its creation to the trash.
+// consoleVolume follows a volume from its creation to the trash.
 func consoleVolume(b *browser) {
 	name := b.user() + "-disk"
 	b.open("#volumes")
@@ -33,12 +33,12 @@ func consoleVolume(b *browser) {
 	b.submit("Create")
 	b.see("rounded up", "atoll volume create "+name+" 10GB --redundancy replicas=2")
 	b.seeIn("#page", "9.31 GiB", "2 replicas", "No versions yet", "0 B hold data")
-	if got := b.medium(name).SizeBytes; got != "10000003072" { // as on the command line
+	if got := b.medium(name).SizeBytes; got != "10000003072" { // The size is rounded as on the command line.
 		b.t.Errorf("10GB are %s bytes", got)
 	}
 
 	b.click("Edit size")
-	b.submit("Resize") // unchanged
+	b.submit("Resize") // The size is unchanged.
 	b.click("Edit size")
 	b.fill("New size", "64M")
 	b.click("Resize")
@@ -53,7 +53,7 @@ func consoleVolume(b *browser) {
 
 	b.click("Edit redundancy")
 	b.seeIn("dialog", "3 replicas")
-	b.step("see", "dialog", []string{"4+2"}, false) // there are three nodes
+	b.step("see", "dialog", []string{"4+2"}, false) // There are three nodes.
 	b.fill("Redundancy", "replicas=3")
 	b.submit("Save")
 	b.seeIn(".facts", "3 replicas")
@@ -148,7 +148,7 @@ func consoleVersions(b *browser, name string) {
 	b.open("#medium/" + name)
 }
 
-// What only administrators may change.
+// consoleAdministration covers what only administrators may change.
 func consoleAdministration(b *browser) {
 	const name = "vm/limited"
 	image := b.s.dir + "/image"
@@ -223,7 +223,7 @@ func consoleBulk(b *browser) {
 	b.seeIn("dialog", "1 of 3 failed", prefix+"old2 is another medium now")
 	b.call("NamespaceService/Rename", params{"from": prefix + "old2", "to": prefix + "kept"}, nil)
 	b.call("NamespaceService/Rename", params{"from": prefix + "away", "to": prefix + "old2"}, nil)
-	b.submit("Move to trash") // only the one that failed
+	b.submit("Move to trash") // This retries only the one that failed.
 	b.see("Moved 3 databases to the trash", "Nothing matches")
 	b.fill("Filter", prefix)
 	b.seeIn("table", prefix+"kept")
@@ -265,7 +265,7 @@ func consoleLongList(b *browser) {
 	b.see("1–50 of 10,000 volumes")
 	b.until(`document.querySelectorAll('tbody tr').length === 50`)
 	b.click("Next")
-	b.seeIn(firstRow, "disk50 ") // numbers in names sort by value
+	b.seeIn(firstRow, "disk50 ") // Numbers in names sort by value.
 	b.click("Name")
 	b.seeIn(firstRow, "disk9999 ")
 	b.click("Size")

@@ -23,7 +23,7 @@ func consoleLogin(b *browser) {
 	_, code, _ := strings.Cut(strings.TrimSpace(b.s.atoll("console")), "#")
 	b.load("#" + code)
 	b.seeIn("#side", "root")
-	b.until(`location.hash === ''`) // the history does not keep the code
+	b.until(`location.hash === ''`) // The history does not keep the code.
 	b.logOut()
 	b.load("#" + code)
 	b.seeIn("#login", "already used")
@@ -46,7 +46,7 @@ func consoleKeyboard(b *browser) {
 	b.press("/", "k", "e", "y", "b")
 	b.seeIn(".pager", "1 volume")
 
-	// From the filter over the table's head to the row's menu, and into its dialog.
+	// The keyboard leads from the filter, past the table's head, to the row's menu and its dialog.
 	for range 20 {
 		var label string
 		if b.eval(`document.activeElement.ariaLabel ?? ''`, &label); label == "Actions for keyboard-disk" {
@@ -56,11 +56,11 @@ func consoleKeyboard(b *browser) {
 	}
 	b.press("Enter", "ArrowDown", "ArrowDown", "Enter")
 	b.seeIn("dialog", "Snapshot keyboard-disk")
-	b.eval(`{ // as when a refresh redraws the row
+	b.eval(`{ // A refresh redraws the row in the same way.
 		const opener = document.querySelector('[aria-label="Actions for keyboard-disk"]')
 		opener.replaceWith(opener.cloneNode(true))
 	}`, nil)
-	b.press("g", "t", "Enter") // no shortcut while typing
+	b.press("g", "t", "Enter") // Shortcuts are off while the user types.
 	b.see("Created keyboard-disk@gt.")
 	b.until(`document.activeElement.ariaLabel === 'Actions for keyboard-disk'`)
 
@@ -167,7 +167,7 @@ func consoleRights(b *browser) {
 func consoleEvents(b *browser) {
 	b.open("#events")
 	b.create("volume", "events-disk")
-	b.seeIn("table", "events-disk") // without a reload
+	b.seeIn("table", "events-disk") // The event appears without a reload.
 	b.fill("Filter", "EVENTS-disk create")
 	b.seeIn(".pager", "1 event")
 	b.seeIn("tbody", "root")
@@ -208,8 +208,8 @@ func consoleAlgorithms(b *browser) {
 		{"files/compare", fmt.Sprintf(diff, "abc", "bca"), "-a b c +a"},
 		{"files/compare", fmt.Sprintf(diff, "ab", ""), "-a -b"},
 		{"medium/graph", fmt.Sprintf(lanes, "c2 21 1"), "0>0 0>0 0>"},
-		{"medium/graph", fmt.Sprintf(lanes, "c1 32 21 1"), "0>0 1>1 1>0 0>"},        // after a restore of 1
-		{"medium/graph", fmt.Sprintf(lanes, "c1 x1 y1 z1 1"), "0>0 1>0 1>0 1>0 0>"}, // clones share a lane
+		{"medium/graph", fmt.Sprintf(lanes, "c1 32 21 1"), "0>0 1>1 1>0 0>"},        // Version 1 was restored.
+		{"medium/graph", fmt.Sprintf(lanes, "c1 x1 y1 z1 1"), "0>0 1>0 1>0 1>0 0>"}, // Clones share a lane.
 		{"files/paths", fmt.Sprintf(address, "a%2Fb%403%3A%2Fc%2Fd%20e"), "a/b@3|c/d%20e"},
 		{"files/paths", fmt.Sprintf(address, "a/b:/c//../100%"), "a/b|c/100%25"},
 		{"files/paths", fmt.Sprintf(address, "a%3A%2Fb:/c"), "a:/b|c"},

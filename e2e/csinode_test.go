@@ -31,7 +31,7 @@ type twoNodes struct {
 	a, b   *plugin
 }
 
-// The node service of the CSI driver, on real devices and mounts.
+// TestCSINode runs the CSI driver's node service on real devices and mounts.
 func TestCSINode(t *testing.T) {
 	needRoot(t)
 	need(t, "mkfs.ext4", "mkfs.xfs", "e2fsck", "resize2fs")
@@ -89,7 +89,8 @@ func wantText(t *testing.T, path, want string) {
 func (n twoNodes) restartsDisturbNoPod(t *testing.T) {
 	claims := []*claim{n.a.claim(t, "kept-ext4", "ext4", 16, ""), n.a.claim(t, "kept-block", "block", 16, ""), n.a.claim(t, "kept-fs", "shared", 16, "")}
 	paths := []string{claims[0].use() + "/f", claims[1].use(), claims[2].use() + "/f"}
-	// Not this process: its children close its open files when they start, which waits for a paused mount.
+	// A shell holds the files open. If this process did, each child would close them at its start, and that blocks on a
+	// paused mount.
 	const script = `exec 3<>"$0" 4<>"$1" 5<>"$2"
 while read -r text; do for fd in 3 4 5; do printf %s "$text" >&$fd; done; sync "$0" "$1" "$2"; echo; done`
 	pod := exec.Command("sh", append([]string{"-ec", script}, paths...)...)
@@ -117,7 +118,7 @@ while read -r text; do for fd in 3 4 5; do printf %s "$text" >&$fd; done; sync "
 	n.a.kill(t)
 	write("without a plugin,")
 
-	n.a.program = n.a.dir + "/upgraded" // another file with other contents
+	n.a.program = n.a.dir + "/upgraded" // The new binary has another path and other contents.
 	run(t, "sh", "-ec", `cp "$0" "$1"; echo >>"$1"`, atollPath, n.a.program)
 	n.a.start(t)
 	run(t, "cmp", n.a.program, n.a.dir+"/state/atoll")
@@ -134,7 +135,7 @@ while read -r text; do for fd in 3 4 5; do printf %s "$text" >&$fd; done; sync "
 	n.server.start()
 	finish()
 	must(t, errors.Join(input.Close(), pod.Wait()))
-	claims[0].snapshot("after-upgrade") // the new plugin freezes what the old one staged
+	claims[0].snapshot("after-upgrade") // The new plugin freezes what the old one staged.
 	for i, c := range claims {
 		c.remove()
 		c.use()
@@ -144,13 +145,13 @@ while read -r text; do for fd in 3 4 5; do printf %s "$text" >&$fd; done; sync "
 
 func (n twoNodes) dataIsNeverFormatted(t *testing.T) {
 	raw := n.a.claim(t, "raw", "block", 16, "")
-	far := strings.Repeat("\x00", 1<<20) + "data" // beyond where signatures are
+	far := strings.Repeat("\x00", 1<<20) + "data" // The data lies beyond any signature.
 	must(t, put(raw.use(), far))
 	raw.remove()
 	wantCode(t, raw.on(n.a, "ext4").stage(t.Context()), codes.FailedPrecondition, "has data at byte 1048576")
 	wantText(t, raw.use(), far)
 
-	// A file system whose superblock is lost, with a fenced node's late request to note a format.
+	// A file system has lost its superblock, and a fenced node's request to record a format arrives late.
 	damaged := n.a.claim(t, "damaged", "ext4", 16, "")
 	damaged.use()
 	damaged.remove()
@@ -218,7 +219,7 @@ func (n twoNodes) deleteAtAnotherServer(t *testing.T) {
 	}
 }
 
-// Its restart gives the helpers the new password. An idle plugin leaves none on the node.
+// The plugin's restart gives the helpers the new password. An idle plugin leaves none on the node.
 func (n twoNodes) newPasswordEndsPlugin(t *testing.T) {
 	copied := n.b.dir + "/state/atoll_password_file"
 	wantText(t, copied, "secret")
@@ -264,7 +265,7 @@ func (n twoNodes) lostNodeIsFenced(t *testing.T) {
 	wantCode(t, second.stage(t.Context()), codes.FailedPrecondition, "in use on node a")
 	must(t, put(first.target("a"), "still a"))
 
-	first.signalHelper(syscall.SIGSTOP) // so that it does not reconnect
+	first.signalHelper(syscall.SIGSTOP) // This keeps the helper from reconnecting.
 	n.server.stop()
 	n.server.start()
 	wantText(t, second.use(), "still a")
@@ -309,7 +310,7 @@ func (n twoNodes) failedFileSystemIsMountedAnew(t *testing.T) {
 	must(t, put(c.use()+"/f", "synced"))
 	root, err := unix.Open(c.target("a"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	must(t, err)
-	const shutDown, withoutFlush = 0x8004587d, 2 // XFS_IOC_GOINGDOWN, as after an I/O error
+	const shutDown, withoutFlush = 0x8004587d, 2 // XFS_IOC_GOINGDOWN shuts the file system down, as an I/O error does.
 	must(t, errors.Join(unix.IoctlSetPointerInt(root, shutDown, withoutFlush), unix.Close(root)))
 	wantCode(t, c.publish("b", false), codes.FailedPrecondition, "no working mount")
 	must(t, errors.Join(c.unpublish(c.target("a")), c.publish("b", false)))

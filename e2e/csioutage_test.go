@@ -41,7 +41,7 @@ for ((n = 0; ; n++)); do echo $n >&3; mkdir d; sync log; rmdir d; echo; done`, d
 		a.ended.Store(true)
 	}()
 	t.Cleanup(func() {
-		if t.Failed() { // it may wait for the mount
+		if t.Failed() { // The pod may be blocked on the mount.
 			_ = fuse.Clear(dir)
 		}
 		_, _ = cmd.Process.Kill(), cmd.Wait()

@@ -26,7 +26,7 @@ import (
 type plugin struct {
 	name, dir, program string
 	server             *server
-	cgroup             string // empty if the test may not make one
+	cgroup             string // cgroup is empty if the test may not create one.
 	cmd                *exec.Cmd
 	log                syncBuffer
 
@@ -106,7 +106,7 @@ func (p *plugin) kill(t *testing.T) {
 	_ = p.cmd.Wait()
 }
 
-// processes returns those of the test's PID namespace whose directory in /proc matches.
+// processes returns the processes in the test's PID namespace whose directory in /proc matches.
 func processes(match func(proc string) bool) (pids []int) {
 	all, _ := filepath.Glob("/proc/[0-9]*")
 	for _, proc := range all {

@@ -39,9 +39,9 @@ func TestCSISanity(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			// What is skipped needs an attacher, topology, or listings of health.
+			// The skipped cases need an attacher, topology, or listings of health.
 			skip, want := "^$", "map[passed:90 pending:1 skipped:12]"
-			if c.name == "shared" { // or ReadWriteOncePod, which a file system refuses
+			if c.name == "shared" { // A file system also refuses ReadWriteOncePod.
 				skip, want = "single node single writer", "map[passed:89 pending:1 skipped:13]"
 			}
 			r := command(t, environ(dir), "", sanity, "--ginkgo.skip", skip, "--csi.endpoint", "unix://"+endpoint, "--csi.testvolumeaccesstype", c.accessType,
@@ -79,7 +79,7 @@ func startSanityDriver(t *testing.T, s *server, dir string) string {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = driver.Process.Signal(syscall.SIGTERM) // Wait tells if it has ended before
+		_ = driver.Process.Signal(syscall.SIGTERM) // Wait reports an earlier exit.
 		if err := driver.Wait(); err != nil || t.Failed() {
 			t.Errorf("the driver ended with %v:\n%s", err, log.tail(30))
 		}

@@ -38,7 +38,7 @@ func TestKillDuringSwap(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	var acked, unanswered [2]atomic.Int64 // by id; an unanswered write counts for both
+	var acked, unanswered [2]atomic.Int64 // The index is the database's id. An unanswered write counts for both.
 	write := func(r *redis.Client) {
 		id, err := r.Eval(ctx, "redis.call('incr', 'writes') return redis.call('get', 'id')", nil).Int()
 		if err == nil {
@@ -48,7 +48,7 @@ func TestKillDuringSwap(t *testing.T) {
 			unanswered[1].Add(1)
 		}
 	}
-	first := 0 // the id of database 0
+	first := 0 // first is the id of database 0.
 	for range rounds(3, 20) {
 		eventually(t, "the database is moved", func() bool { return stays.try("move", "db0", "--to", dies.api()).code == 0 })
 		load, stop := context.WithCancel(ctx)
@@ -72,7 +72,7 @@ func TestKillDuringSwap(t *testing.T) {
 			}
 		})
 		eventually(t, "databases are swapped", func() bool { return swaps.Load() >= 3 })
-		time.Sleep(rand.N(100 * time.Millisecond)) // to any step of a swap
+		time.Sleep(rand.N(100 * time.Millisecond)) // The kill can then hit any step of a swap.
 		dies.kill()
 		stop()
 		wg.Wait()
@@ -103,14 +103,14 @@ func TestKillDuringSwap(t *testing.T) {
 	stays.atoll("verify", "db1")
 }
 
-// SWAPDB is refused while a server of the release runs, and works once that is upgraded.
+// SWAPDB is refused while a server of 0.1.0 runs, and works once that server is upgraded.
 func TestSwapBesideRelease(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
 	need(t, "git")
 	c, ctx := &cluster{t: t}, t.Context()
 	addr := fmt.Sprint("127.0.0.1:", freePorts(t, 1))
-	c.program = releasedProgram(t) // it cannot join a cluster of a later format level
+	c.program = releasedProgram(t) // Release 0.1.0 cannot join a cluster of a later format level.
 	first, older := c.join("controller,node,gateway", "--redis", addr), c.join("node,gateway", "--redis", "none")
 	first.stop()
 	first.program = atollPath

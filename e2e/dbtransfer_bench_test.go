@@ -37,14 +37,14 @@ func BenchmarkDatabaseImport(b *testing.B) {
 	}
 }
 
-// collections is a shape of data: keys with so many elements of so many random bytes.
+// collections is a shape of data: keys with a given number of random elements of a given size.
 type collections struct {
 	name           string
 	typ            rdb.Type
 	elements, size int
 }
 
-// write writes an RDB file of about so many bytes.
+// write writes an RDB file of about the given size.
 func (c collections) write(out io.Writer, bytes int) error {
 	random, value := rand.NewChaCha8([32]byte{}), make([]byte, c.size)
 	w := rdb.NewWriter(out)
@@ -57,7 +57,7 @@ func (c collections) write(out io.Writer, bytes int) error {
 				w.String(fmt.Append(nil, "field", i))
 				bytes -= 8
 			}
-			_, _ = random.Read(value) // it never fails
+			_, _ = random.Read(value) // Read never fails.
 			w.String(value)
 			bytes -= c.size + 2
 			if c.typ == rdb.SortedSet {
@@ -88,7 +88,7 @@ func measureImport(b *testing.B, pack bool, write func(io.Writer) error) {
 	}
 	loading := redisLoadingTime(b, dir)
 
-	b.Cleanup(func() { b.ReportMetric(writeReplicas(b, path).Seconds(), "disk-s") }) // once the server has ended
+	b.Cleanup(func() { b.ReportMetric(writeReplicas(b, path).Seconds(), "disk-s") }) // This runs after the server has stopped.
 	socket, pid := startForBenchmark(b)
 	for b.Loop() {
 		if out, err := exec.Command(atollPath, "db", "import", path, "db0", "--overwrite", "--server", socket).CombinedOutput(); err != nil {
@@ -139,7 +139,7 @@ func startForBenchmark(b *testing.B) (socket string, pid int) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	dir, err := os.MkdirTemp("", "at-") // short: paths of sockets are limited
+	dir, err := os.MkdirTemp("", "at-") // The path must be short enough for a socket.
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -23,7 +23,7 @@ func writeRDB(out io.Writer, keys, size int) error {
 	w := rdb.NewWriter(out)
 	w.Begin()
 	for range keys {
-		_, _ = random.Read(value) // it never fails
+		_, _ = random.Read(value) // Read never fails.
 		w.Key(fmt.Appendf(nil, "key:%016x", random.Uint64()), rdb.String, 0)
 		w.String(value)
 	}
@@ -64,7 +64,7 @@ func failsWith(t *testing.T, r result, want string) {
 	}
 }
 
-// Data moves in and out through a server that is not the primary, for those who may.
+// Data moves in and out through a server that is not the primary, for users with permission.
 func TestDatabaseTransfers(t *testing.T) {
 	t.Parallel()
 	program := rdbtest.Redis(t)
@@ -74,7 +74,7 @@ func TestDatabaseTransfers(t *testing.T) {
 	primary, other := newRedisServer(t), newRedisServer(t, "--roles", "gateway")
 	primary.start()
 	near := primary.client()
-	near.Run("SET old 1\nSELECT 1\nDEL nothing\nSELECT 0") // both are open here before there is another server
+	near.Run("SET old 1\nSELECT 1\nDEL nothing\nSELECT 0") // This opens both databases here before the other server joins.
 	other.args = append(other.args, "--join", primary.api(), "--token", strings.TrimSpace(primary.atoll("token", "create", "-q")))
 	other.start()
 	far := other.client()
@@ -178,7 +178,7 @@ func TestDatabaseImportIsAllOrNothing(t *testing.T) {
 	s.start()
 	unchanged()
 
-	if rounds(0, 1) > 0 { // the refusal comes after a wait for reclaim
+	if rounds(0, 1) > 0 { // The refusal comes after a wait for reclaim.
 		failsWith(t, s.importing(randomRDB(t, 20_000, 5000), "db0", "--overwrite"), "no space")
 		unchanged()
 	}

@@ -24,7 +24,7 @@ func machine(t *testing.T, s *server, program string) *server {
 	return &server{t: t, program: program, dir: tempDir(t), data: s.data, env: append(slices.Clone(s.env), "ATOLL_RUNTIME_DIR="+tempDir(t))}
 }
 
-// detachAtEnd removes the devices of a volume that a test leaves, also when it fails.
+// detachAtEnd removes the devices of a volume that a test leaves, even when it fails.
 func detachAtEnd(t *testing.T, volume string, machines ...*server) {
 	t.Cleanup(func() {
 		for _, m := range machines {
@@ -85,7 +85,7 @@ func (m *mounted) direct(write bool, block []byte, off int64) error {
 // deviceLoad overwrites random blocks of a device, never flushes, and checks what it reads.
 type deviceLoad struct {
 	rounds  atomic.Int64
-	longest atomic.Int64 // pause
+	longest atomic.Int64 // longest is the longest pause.
 	stop    func()
 }
 
@@ -162,7 +162,7 @@ func TestDeviceOutlivesServers(t *testing.T) {
 				t.Errorf("file %d: %v", n, err)
 				break
 			}
-			time.Sleep(20 * time.Millisecond) // the volume must not fill
+			time.Sleep(20 * time.Millisecond) // The volume must not fill.
 		}
 		synced <- n
 	}()
@@ -186,7 +186,7 @@ func TestDeviceOutlivesServers(t *testing.T) {
 		{"15 s without quorum", local, func() {
 			second.signal(syscall.SIGSTOP)
 			third.signal(syscall.SIGSTOP)
-			time.Sleep(15 * time.Second) // longer than a primary holds requests
+			time.Sleep(15 * time.Second) // This is longer than a primary holds requests.
 			second.signal(syscall.SIGCONT)
 			third.signal(syscall.SIGCONT)
 		}, func() {}},
@@ -212,8 +212,7 @@ func TestDeviceOutlivesServers(t *testing.T) {
 	fs.mustDetach()
 }
 
-// A device outlives a server of the released commit and its upgrade, and the released command
-// attaches volumes of this one.
+// A device outlives a server of 0.1.0 and its upgrade, and the command of 0.1.0 attaches volumes of a current server.
 func TestDeviceAcrossReleases(t *testing.T) {
 	tiertest.Extended(t)
 	needRoot(t)
@@ -235,10 +234,10 @@ func TestDeviceAcrossReleases(t *testing.T) {
 
 	c.program = atollPath
 	primary.create("behind", "64M")
-	held := dial(t, primary.uri("behind")) // so that it is open there
+	held := dial(t, primary.uri("behind")) // This keeps the volume open at that server.
 	defer held.Close()
 	gateway := c.join("gateway")
-	if err := os.Remove(filepath.Join(primary.data, "nbd.sock")); err != nil { // as on another machine
+	if err := os.Remove(filepath.Join(primary.data, "nbd.sock")); err != nil { // Another machine would not see the socket.
 		t.Fatal(err)
 	}
 	behind := attachDevice(machine(t, gateway, atollPath), "behind")
@@ -320,7 +319,7 @@ func TestDeviceIsFenced(t *testing.T) {
 		if m.direct(true, block, 0) == nil {
 			t.Errorf("the device writes after %v --force", args)
 		}
-		m.detach() // which reports the unflushed write
+		m.detach() // Detaching reports the unflushed write.
 	}
 	for _, flags := range [][]string{nil, {"--mount", first.dir}, {"--mount", first.dir, "--read-only"}} {
 		if r := first.try(append([]string{"volume", "attach", "disk"}, flags...)...); r.code != 6 {

@@ -32,9 +32,9 @@ type devtoolsMessage struct {
 // in a zero byte, over two pipes.
 type devtools struct {
 	commands *os.File
-	session  string // of the tab
+	session  string // session identifies the tab.
 	log      syncBuffer
-	ended    chan struct{} // closed when the browser has closed its pipe
+	ended    chan struct{} // ended is closed when the browser has closed its pipe.
 
 	mu      sync.Mutex
 	lastID  int
@@ -68,8 +68,8 @@ func startChromium(t *testing.T, onEvent func(method string, params json.RawMess
 	}
 	go d.receive(answersIn, onEvent)
 	t.Cleanup(func() {
-		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // with its helper processes
-		_ = cmd.Wait()                                      // until the last of them has closed its output
+		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // This kills the helper processes too.
+		_ = cmd.Wait()                                      // Wait returns when the last of them has closed its output.
 		commandsOut.Close()
 		answersIn.Close()
 		<-d.ended

@@ -17,7 +17,7 @@ import (
 
 // blockAttribute reads what the kernel says about a device or a partition.
 func blockAttribute(device, name string) string {
-	text, _ := os.ReadFile(filepath.Join("/sys/class/block", filepath.Base(device), name)) // empty if it is not there
+	text, _ := os.ReadFile(filepath.Join("/sys/class/block", filepath.Base(device), name)) // A missing attribute reads as empty.
 	return strings.TrimSpace(string(text))
 }
 
@@ -49,7 +49,7 @@ func TestDiskPartitions(t *testing.T) {
 			t.Errorf("%v: sectors of %s bytes, want %s", c.flags, sector, c.sector)
 		}
 		if !kernelReadsMBR() {
-			command(t, nil, "", "partx", "--add", m.at.Device) // it fails if the kernel has done it after all
+			command(t, nil, "", "partx", "--add", m.at.Device) // partx fails if the kernel has added the partition after all.
 		}
 		if size := blockAttribute(partition, "size"); size != c.size {
 			t.Errorf("%v: the partition has %q units of 512 bytes, want %s", c.flags, size, c.size)
@@ -62,7 +62,7 @@ func TestDiskPartitions(t *testing.T) {
 
 // kernelReadsMBR reports whether the kernel is known to have the parser of DOS partition tables.
 func kernelReadsMBR() bool {
-	symbols, _ := os.ReadFile("/proc/kallsyms") // without them it is not known
+	symbols, _ := os.ReadFile("/proc/kallsyms") // Without the symbols, the answer is false.
 	return bytes.Contains(symbols, []byte(" msdos_partition\n"))
 }
 
@@ -118,7 +118,7 @@ func (m *mounted) holds(volume string, i int) {
 }
 
 func (m *mounted) checkCopies() {
-	if err := m.sync(1, 1); err != nil { // which reaches only the journal
+	if err := m.sync(1, 1); err != nil { // The synced write reaches only the journal.
 		m.s.t.Fatal(err)
 	}
 	m.s.atoll("volume", "backup", "disk@live")
@@ -129,7 +129,7 @@ func (m *mounted) checkCopies() {
 
 func (m *mounted) checkFreeze(server *server) {
 	t := m.s.t
-	write := func(i int) { // it would wait for ever on a frozen file system
+	write := func(i int) { // A write to a frozen file system would block forever.
 		done := make(chan error, 1)
 		go func() { done <- os.WriteFile(filepath.Join(m.dir, fmt.Sprint("file", i)), content(1, i), 0o600) }()
 		eventually(t, "the file system is thawed", func() bool { return len(done) > 0 })

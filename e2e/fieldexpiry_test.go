@@ -24,8 +24,8 @@ func (s *server) refusesFormatLevel() {
 	}
 }
 
-// No field expires while a released server runs, whichever server is the primary. So the released
-// program can have back what this one has written. After the last upgrade fields do expire.
+// No field expires while a released server runs, whichever server is the primary. So the released program can still
+// read what this one has written. After the last upgrade fields do expire.
 func TestFieldExpiryAcrossReleases(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
@@ -48,19 +48,19 @@ func TestFieldExpiryAcrossReleases(t *testing.T) {
 	}
 	const expire, refusal = "HEXPIREAT h 9999999999 FIELDS 1 a", "ERR hash fields can expire only when all servers are upgraded"
 	first := join(released, "controller,node,gateway")
-	second := join(released, "node,gateway") // a node holds the level down even while its lease has lapsed
+	second := join(released, "node,gateway") // A node holds the level down even while its lease has lapsed.
 	restart(first, atollPath)
-	want(first, "HMSET h a 1", "OK") // which makes it the primary
+	want(first, "HMSET h a 1", "OK") // The write makes this server the primary.
 	want(first, expire, refusal)
 	addDriver := []string{"user", "add", "kubernetes", "--directory", "kubernetes", "--no-password"}
-	if r := first.try(addDriver...); r.code == 0 || !strings.Contains(r.err, "needs format level") { // the release would ignore the limit
+	if r := first.try(addDriver...); r.code == 0 || !strings.Contains(r.err, "needs format level") { // Release 0.1.0 would ignore the limit.
 		t.Errorf("a user with a directory beside the release: %+v", r)
 	}
 	restart(first, released)
 	want(first, "HGETALL h", "a 1")
 
 	restart(second, atollPath)
-	want(second, "HGETALL h", "a 1") // from the released primary
+	want(second, "HGETALL h", "a 1") // The reply comes from the primary, which runs 0.1.0.
 	want(second, expire, refusal)
 
 	restart(first, atollPath)

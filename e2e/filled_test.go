@@ -16,7 +16,7 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// leaveFree grows a file in dir until its file system has only so many bytes free.
+// leaveFree grows a file in dir until its file system has only the given number of bytes free.
 func leaveFree(t *testing.T, dir string, bytes int64) {
 	t.Helper()
 	f, err := os.OpenFile(filepath.Join(dir, "other"), os.O_CREATE|os.O_WRONLY, 0o600)
@@ -96,10 +96,10 @@ func TestDiskFilledByAnother(t *testing.T) {
 	}
 	s.atoll("backup", "versioned", "--name", "old")
 	trim("versioned")
-	s.stop() // leaves no long log in the database
+	s.stop() // A clean stop leaves no long log in the database.
 	s.start()
 
-	// What the node holds, without the files that it keeps in stock.
+	// held returns the bytes that the node stores, without its preallocated files.
 	held := func() (sum int64) {
 		files, _ := os.ReadDir(filepath.Join(disk, "node", "segments"))
 		for _, f := range files {

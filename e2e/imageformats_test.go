@@ -102,7 +102,7 @@ func TestBadImageOverwritesNothing(t *testing.T) {
 	} {
 		s.fails(t, input+" | atoll volume import - good --overwrite", want)
 	}
-	// Its tables are sound, so that the damage shows only after other clusters are written.
+	// The image's tables are valid, so the damage shows only after other clusters are written.
 	s.fails(t, `cp d.qcow2 bad; printf '\377\377' | dd of=bad bs=64k seek=5 conv=notrunc; atoll volume import bad good --overwrite`, "truncated qcow2")
 	s.fails(t, "tail -c +2 d.qcow2 > bad.qcow2; atoll volume import bad.qcow2 good --overwrite", "damaged or misnamed")
 	s.succeeds(t, "atoll volume export good - | cmp - old.img", "")
@@ -112,7 +112,7 @@ func TestBadImageOverwritesNothing(t *testing.T) {
 
 func (s imageShell) testExport(t *testing.T) {
 	s.succeeds(t, "atoll volume export disk s.qcow2 --checksum; atoll volume verify s.qcow2; qemu-img check s.qcow2; qemu-img compare -F qcow2 d.img s.qcow2", "as qcow2")
-	s.succeeds(t, "stat -c %s s.qcow2", "655360") // five clusters of tables and five of data: no holes
+	s.succeeds(t, "stat -c %s s.qcow2", "655360") // The file has five clusters of tables and five of data, and none for holes.
 	s.succeeds(t, "atoll volume export disk s.qcow2.zst -o json; zstd -dc s.qcow2.zst | cmp - s.qcow2", `"qcow2.zst"`)
 	s.succeeds(t, "atoll volume export disk s.img.gz; gzip -dc s.img.gz | cmp - d.img", "")
 	s.succeeds(t, "atoll volume export disk 1.qcow2 --export-format 1; cmp 1.qcow2 d.img; atoll rbd export disk 2.img.gz; cmp 2.img.gz d.img", "")

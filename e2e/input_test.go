@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// What people type and save means what they meant.
+// Atoll reads typed values and saved files as their authors meant them.
 func TestInputAsTypedAndSaved(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)
@@ -28,7 +28,7 @@ func TestInputAsTypedAndSaved(t *testing.T) {
 		return path
 	}
 
-	// Sizes and durations.
+	// These cases cover sizes and durations.
 	says(0, "rounded up to 10000003072", "volume", "create", "x", "10GB")
 	says(0, "x: 11073744896\n", "volume", "resize", "x", "+1Gi", "--exact")
 	says(2, "--shrink", "volume", "resize", "x", "--size", "-1 GiB")
@@ -42,7 +42,7 @@ func TestInputAsTypedAndSaved(t *testing.T) {
 		t.Errorf("console: %+v", login)
 	}
 
-	// Secrets.
+	// These cases cover secrets.
 	credential, err := os.ReadFile(filepath.Join(s.data, "credential"))
 	if err != nil {
 		t.Fatal(err)
@@ -56,7 +56,7 @@ func TestInputAsTypedAndSaved(t *testing.T) {
 	says(0, "alice", overTCP("--user", "alice", "--password-file", save("password", "\ufeff\"secret\" # why\r\n"))...)
 	says(5, "password:2: a second line", overTCP("--user", "alice", "--password-file", save("password", "alice\nsecret\n"))...)
 
-	// Files that differ only in content.
+	// These files differ only in content.
 	s.atoll("fs", "create", "f")
 	says(2, "greater than 0", "fs", "quota", "f:/", "--size", "0")
 	says(0, "1 file", "cp", save("a", "one"), "f:/a\nb")

@@ -22,7 +22,7 @@ func isolated(t *testing.T) bool {
 	if os.Getenv(isolatedVariable) != "" {
 		must(t, unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
 		must(t, unix.Mount("proc", "/proc", "proc", 0, ""))
-		for _, m := range slices.Backward(mountsHere(t)) { // these copies would keep other tests' devices busy
+		for _, m := range slices.Backward(mountsHere(t)) { // These copies would keep other tests' devices busy.
 			if strings.HasPrefix(m.dir, os.TempDir()+"/") || m.kind == "fuse.atoll" {
 				_ = unix.Unmount(m.dir, unix.MNT_DETACH)
 			}

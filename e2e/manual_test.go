@@ -59,16 +59,16 @@ func followPage(t *testing.T, page string, root bool) {
 		t.Skip("plain users cannot open /dev/fuse here")
 	}
 	home, port := tempDir(t), freePorts(t, 5)
-	program := filepath.Join(home, "program", "atoll") // where a plain user can run it
+	program := filepath.Join(home, "program", "atoll") // A plain user can run the program from here.
 	run(t, "install", "-D", atollPath, program)
 	env := environ(home, "PROGRAM="+program, "ATOLL_CONFIG="+os.DevNull, "ATOLL_SPARE=0",
 		fmt.Sprint("ATOLL_LISTEN=127.0.0.1:", port), fmt.Sprint("ATOLL_NBD=127.0.0.1:", port+3), fmt.Sprint("ATOLL_REDIS=127.0.0.1:", port+4))
-	if page != "README.md" { // which sets the PATH itself
+	if page != "README.md" { // The README sets the PATH itself.
 		env = append(env, "PATH="+filepath.Dir(program)+":"+os.Getenv("PATH"))
 	}
 	attr := &syscall.SysProcAttr{Setpgid: true}
 	switch {
-	case root: // the defaults of root are not below its home
+	case root: // The defaults of root are not below its home.
 		env = append(env, "ATOLL_DATA="+home+"/data-dir", "ATOLL_RUNTIME_DIR="+home+"/run")
 	case os.Getuid() == 0:
 		const nobody = 65534

@@ -25,7 +25,7 @@ func (s *server) sameVolume(other *server, name string) {
 	}
 }
 
-// A snapshot that can never arrive is given up. Metadata from before a promotion lose no write.
+// A snapshot that can never arrive is abandoned. Restoring metadata from before a promotion loses no write.
 func TestMirrorRecovers(t *testing.T) {
 	t.Parallel()
 	east, c := startServer(t, "--replicas", "1"), &cluster{t: t, nbd: true}
@@ -38,7 +38,7 @@ func TestMirrorRecovers(t *testing.T) {
 	west.atoll("mirror", "sync", "shop")
 
 	west.atoll("quota", "disk", "4M")
-	west.atoll("remote", "limit", "east", "2M") // a quota takes seconds to apply
+	west.atoll("remote", "limit", "east", "2M") // A quota takes seconds to apply.
 	east.writeVolume("disk", 1<<20, markedData(2, 63<<20))
 	west.refuses(9, "--restart", "mirror", "sync", "shop")
 	v := dial(t, east.uri("disk"))
@@ -74,7 +74,7 @@ func TestMirrorRecovers(t *testing.T) {
 	eventually(t, "the promotion is repeated", func() bool { return west.try("mirror", "promote", "shop", "--force").code == 0 })
 	west.sameVolume(east, "disk")
 
-	// Nor do they make writable what was demoted again, and may hold a part of a transfer.
+	// Restored metadata do not make a medium writable that was demoted again and may hold part of a transfer.
 	west.atoll("mirror", "demote", "shop")
 	meta += "2"
 	west.atoll("cluster", "backup", meta)

@@ -24,7 +24,7 @@ import (
 type meteredLink struct {
 	addr  string
 	sent  atomic.Int64
-	limit atomic.Int64 // connections break when sent reaches it
+	limit atomic.Int64 // Connections break when sent reaches it.
 }
 
 const neverCut = 1 << 62
@@ -112,7 +112,7 @@ func (s *site) open(volume string) (_ *atoll.Volume, _ *atoll.Client, done func(
 
 // siteState is what the three media hold.
 type siteState struct {
-	label string // in the file and the key "label"
+	label string // label is stored in the file and in the key "label".
 	disk  []byte
 }
 
@@ -145,7 +145,7 @@ func (s *site) holds(want siteState, version string) {
 	if !bytes.Equal(disk, want.disk) || string(file) != want.label {
 		s.t.Fatalf("want %q; the file has %q, and the volume is equal: %v", want.label, file, bytes.Equal(disk, want.disk))
 	}
-	if version == "" { // connections follow a moment later
+	if version == "" { // Connections switch to a new snapshot a moment later.
 		eventually(s.t, "the database has "+want.label, func() bool { return s.redis.Get(s.t.Context(), "label").Val() == want.label })
 		return
 	}
@@ -223,7 +223,7 @@ func (s *site) sends(limit int64, what string, fn func()) {
 	}
 }
 
-// Two clusters mirror all three kinds, switch over and back, and meet again after both have changed.
+// Two clusters mirror all three kinds, switch over and back, and resynchronize after both have changed.
 func TestMirror(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
@@ -231,7 +231,7 @@ func TestMirror(t *testing.T) {
 	east.create("disk", "32M")
 	east.atoll("fs", "create", "files")
 	state := east.change(siteState{disk: make([]byte, siteDiskBytes)}, "first", 0, 24<<20)
-	const differences = 4 << 20 // a sixth of the data
+	const differences = 4 << 20 // This is a sixth of the data.
 
 	// East is reached as an administrator, behind an address that does not answer; west as root.
 	const password = "not to be shown"

@@ -16,7 +16,7 @@ func TestMkfsKeepsData(t *testing.T) {
 	needRoot(t)
 	need(t, "mkfs.ext4", "blkid", "losetup")
 	s := startServer(t)
-	prefix := fmt.Sprintf("e2e-mkfs-%x-", rand.Uint64()) // attachments are noted for the whole machine
+	prefix := fmt.Sprintf("e2e-mkfs-%x-", rand.Uint64()) // Attachments are noted for the whole machine.
 	attach := func(name string) result {
 		r := s.try("volume", "attach", prefix+name, "--mkfs", "ext4")
 		if r.code == 0 {
@@ -37,7 +37,7 @@ func TestMkfsKeepsData(t *testing.T) {
 	}
 	write := func(name, size string, p []byte, off int64) {
 		c := dial(t, s.create(prefix+name, size))
-		t.Cleanup(func() { c.Close() }) // so nothing flushes the write before the attach
+		t.Cleanup(func() { c.Close() }) // The connection stays open, so nothing flushes the write before the attach.
 		if err := c.WriteAt(t.Context(), p, off, false); err != nil {
 			t.Fatal(err)
 		}

@@ -43,8 +43,8 @@ func TestMountsGrantNoPrivileges(t *testing.T) {
 	}
 }
 
-// A mount by files.MountProtocol is believed who its callers are, so a user may have none, not
-// even of a file system of her own.
+// The server trusts the caller IDs that a mount by files.MountProtocol reports, so a plain user may not have one, even
+// of their own file system.
 func TestClientMountsAreForAdministrators(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)

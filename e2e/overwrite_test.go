@@ -8,7 +8,7 @@ import (
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 )
 
-// An import does not overwrite a volume under a client's feet.
+// An import does not overwrite a volume that a client has open.
 func TestOverwriteNeedsTheVolumeAlone(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)

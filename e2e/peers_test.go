@@ -76,8 +76,8 @@ func (c *peerCluster) settled() {
 	}
 }
 
-// Servers with a list of peers form a cluster, return at new addresses all at once, and take
-// back a first server that lost everything, which waits while they are down.
+// Servers with a list of peers form a cluster, return at new addresses together, and readmit a first server that lost
+// everything, which waits while they are down.
 func TestPeers(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
@@ -129,5 +129,5 @@ func TestPeers(t *testing.T) {
 	})
 	startAll(c.all[1:]...)
 	checkFile()
-	killAll() // the last to stop would wait for its lost quorum
+	killAll() // The last to stop would wait for its lost quorum.
 }

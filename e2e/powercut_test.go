@@ -20,11 +20,11 @@ import (
 type powerCut struct {
 	name    string
 	mkfs    []string
-	options string // of the mount
+	options string // options holds the mount options.
 	encrypt bool
-	stopped func(t *testing.T, dir string) // done to a directory while the server is stopped
-	running func(t *testing.T, dir string) // and while it runs
-	safe    bool                           // the sync of one file covers direct writes to another
+	stopped func(t *testing.T, dir string) // stopped changes a directory while the server is stopped.
+	running func(t *testing.T, dir string) // running changes a directory while the server runs.
+	safe    bool                           // safe says that the sync of one file covers direct writes to another.
 	long    bool
 }
 
@@ -154,7 +154,7 @@ func missingBlocks(t *testing.T, disk string, n int64) (missing int) {
 // control shows that a copy of the device reveals the loss in question, and no other.
 func (c powerCut) control(t *testing.T, image, top string) {
 	want := c.safe
-	if c.encrypt { // some kernels do direct I/O on encrypted files, others buffer
+	if c.encrypt { // Some kernels do direct I/O on encrypted files, others buffer.
 		var st unix.Statx_t
 		files, _ := filepath.Glob(top + "/disk0/segments/*")
 		if err := unix.Statx(unix.AT_FDCWD, files[0], 0, unix.STATX_DIOALIGN, &st); err != nil {
@@ -163,7 +163,7 @@ func (c powerCut) control(t *testing.T, image, top string) {
 		want = st.Dio_offset_align != 0
 	}
 	kept := c.survives(t, image, top)
-	for try := 0; kept && !want && try < 5; try++ { // any sync(2) on this machine saves the write
+	for try := 0; kept && !want && try < 5; try++ { // Any sync(2) on this machine saves the write.
 		kept = c.survives(t, image, top)
 	}
 	if kept != want {

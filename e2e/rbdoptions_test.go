@@ -18,12 +18,12 @@ func TestRBDOptions(t *testing.T) {
 	t.Parallel()
 	need(t, "bash", "diff")
 	s := startServer(t)
-	s.rbd(nil) // links the program as rbd
+	s.rbd(nil) // This links the program as rbd.
 	data, err := filepath.Abs("rbd/testdata")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"options.sh", "options.out"} { // so that go test notices a change
+	for _, name := range []string{"options.sh", "options.out"} { // This makes go test notice a change to the files.
 		if _, err := os.Stat(filepath.Join(data, name)); err != nil {
 			t.Fatal(err)
 		}
@@ -33,7 +33,7 @@ func TestRBDOptions(t *testing.T) {
 		t.Errorf("Ceph's answers (-) and ours (+):\n%s%s", r.out, r.err)
 	}
 
-	// What Ceph has not, or does otherwise.
+	// The rest covers what Ceph lacks or does differently.
 	conf := filepath.Join(s.dir, "other.conf")
 	if err := os.WriteFile(conf, []byte("[global]\natoll server = unix:"+s.dir+"/none ; a comment\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -58,7 +58,7 @@ func TestRBDMapPrintsDevice(t *testing.T) {
 	t.Parallel()
 	needRoot(t)
 	s := startServer(t)
-	name := fmt.Sprintf("e2e-map-%x", rand.Uint64()) // attachments are known to the whole machine
+	name := fmt.Sprintf("e2e-map-%x", rand.Uint64()) // Attachments are known to the whole machine.
 	s.create(name, "8M")
 	t.Cleanup(func() { s.try("rbd", "unmap", name) })
 	device := strings.TrimSpace(s.atoll("rbd", "map", name, "-o", "noudev,ro"))

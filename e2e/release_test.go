@@ -41,9 +41,9 @@ func programOf(t *testing.T, commit string) string {
 type stored struct {
 	*server
 	redisPort string
-	volumes   map[string][]byte // by NAME[@VERSION]
-	files     map[string][]byte // by NAME[@VERSION]:/PATH
-	replies   map[string]string // by the lines for redis-cli
+	volumes   map[string][]byte // The key is NAME[@VERSION].
+	files     map[string][]byte // The key is NAME[@VERSION]:/PATH.
+	replies   map[string]string // The key is the input for redis-cli.
 }
 
 func noise(seed byte, n int) []byte {
@@ -217,7 +217,7 @@ func testReleasedData(t *testing.T, released string, lowerLevel bool) {
 	eventually(t, "the format level rises", func() bool { return s.redis("HSETEX timed EXAT 9999999999 FIELDS 1 f v") == "1" })
 	s.replies["HEXPIRETIME timed FIELDS 1 f"] = "9999999999"
 
-	s.program = released // its command line, with this server
+	s.program = released // The released commands run against the current server.
 	s.change(3)
 	s.kill()
 	if lowerLevel {

@@ -27,8 +27,8 @@ import (
 // drillMedia are the media of the drill, one of each kind.
 var drillMedia = []string{"vm/disk", "photos", "db0"}
 
-// The drill: all three kinds are copied to a real S3 server by schedule while clients write, a
-// primary dies in the middle of a copy, the cluster is deleted, and a new one restores everything.
+// All three kinds are copied to a real S3 server by schedule while clients write, a primary dies in the middle of a
+// copy, the cluster is deleted, and a new one restores everything.
 func TestRemoteDrill(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
@@ -50,7 +50,7 @@ func TestRemoteDrill(t *testing.T) {
 	old.atoll("fs", "create", "photos")
 	old.atoll("quota", "photos", "1G")
 	old.atoll("db", "create", "db0", "--split")
-	disk := dial(t, gateway.uri("vm/disk")) // while it is open, the gateway is the primary
+	disk := dial(t, gateway.uri("vm/disk")) // While this connection is open, the gateway is the primary.
 	if err := disk.WriteAt(context.Background(), markedData(1, 16<<20), 8<<20, true); err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +73,7 @@ func TestRemoteDrill(t *testing.T) {
 	}
 	awaitCopies(old, 1)
 
-	// One more version of all three at one instant, and then the schedules' next.
+	// This copies one more version of all three at one instant. The schedules' next versions follow.
 	old.atoll(append([]string{"remote", "copy", "vault"}, drillMedia...)...)
 	grouped := drillContents(old, "@2")
 	for _, name := range drillMedia {
@@ -234,7 +234,7 @@ func startDrillLoad(s *server) (stop func()) {
 		}
 		running.Go(func() {
 			for i := 1; ctx.Err() == nil; i++ {
-				_ = write(i) // it may fail while the primary changes
+				_ = write(i) // A write may fail while the primary changes.
 				time.Sleep(20 * time.Millisecond)
 			}
 		})

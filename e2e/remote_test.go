@@ -246,7 +246,7 @@ func remoteIncrements(s *server, store string) {
 	s.writeVolume("disk", 1<<20, markedData(3, 8192))
 	copyDisk(8192)
 	s.atoll("volume", "resize", "disk", "4M", "--shrink")
-	s.atoll("volume", "resize", "disk", "12M") // what was at 6 MiB is a hole now
+	s.atoll("volume", "resize", "disk", "12M") // What was at 6 MiB is a hole now.
 	last := copyDisk(-1)
 	s.atoll("rm", fmt.Sprint("disk@", last.Remote.Version))
 	if notes := copyDisk(2 << 20).Remote.Notes; len(notes) != 1 || !strings.Contains(notes[0], "in full") {
@@ -281,13 +281,13 @@ func remoteIncrements(s *server, store string) {
 	})
 }
 
-// A restore that has not finished is never taken for whole, not even after a crash. Then it resumes.
+// A restore that has not finished is never treated as complete, not even after a crash. Then it resumes.
 func remoteCanceledRestore(s *server) {
 	s.create("large", "32M")
-	s.writeVolume("large", 0, bytes.Repeat([]byte{1}, 16<<20)) // two packs that arrive at once
+	s.writeVolume("large", 0, bytes.Repeat([]byte{1}, 16<<20)) // These two packs compress well, and so arrive immediately.
 	s.writeVolume("large", 16<<20, markedData(4, 16<<20))
 	s.atoll("remote", "copy", "vault", "large")
-	s.atoll("remote", "limit", "vault", "64K") // four minutes
+	s.atoll("remote", "limit", "vault", "64K") // The rest takes four minutes at this rate.
 	task := s.remoteTask("restore", "vault", "large", "--as", "slow", "--detach")
 	eventually(s.t, "two packs are restored", func() bool { return s.task(task.ID).Done >= 16<<20 })
 	canceled := s.remoteTask("restore", "vault", "large", "--as", "canceled", "--detach")
@@ -309,7 +309,7 @@ func remoteCanceledRestore(s *server) {
 	}
 }
 
-// A lost object is found, restores nothing, and is sent again.
+// A lost object is detected, makes a restore fail, and is sent again.
 func remoteDamage(s *server, dir string) {
 	t, store := s.t, filepath.Join(dir, "plain")
 	s.atoll("remote", "add", "plain", store, "--unencrypted")

@@ -61,7 +61,7 @@ func startResident(t *testing.T, dir, name string) *resident {
 	}
 	r.in, r.out = in, bufio.NewReader(out)
 	t.Cleanup(func() {
-		if t.Failed() { // it may wait for the mount
+		if t.Failed() { // The program may be blocked on the mount.
 			_ = fuse.Clear(dir)
 		}
 		r.end()
@@ -72,7 +72,7 @@ func startResident(t *testing.T, dir, name string) *resident {
 
 func (r *resident) end() { _, _ = r.cmd.Process.Kill(), r.cmd.Wait() }
 
-// ask has it use all that it has open, and returns "ok\n" or its last words.
+// ask makes the program use all its open files, and returns "ok\n" or its last output.
 func (r *resident) ask() string {
 	defer time.AfterFunc(patience, func() { _ = r.cmd.Process.Kill() }).Stop()
 	fmt.Fprintln(r.in)
@@ -93,7 +93,7 @@ func (r *resident) works(when string) {
 	r.t.Logf("%s the program %q has answered in %v", when, r.name, time.Since(begun).Round(time.Millisecond))
 }
 
-// allWork checks that each program goes on, and has its lock for those on every mount.
+// allWork checks that each program still works, and that its lock is visible on every mount.
 func allWork(t *testing.T, when string, all ...*resident) {
 	t.Helper()
 	for _, r := range all {

@@ -25,7 +25,7 @@ func TestStopWithScript(t *testing.T) {
 	}
 	defer c.Close()
 	fmt.Fprint(c, `EVAL "redis.call('set', 'k', 'during') string.find(string.rep('a', 40), string.rep('a*', 20) .. 'b')" 0`+"\r\n")
-	// FUNCTION KILL tells whether a script runs, and leaves it alone.
+	// FUNCTION KILL reveals whether a script runs, and leaves it alone.
 	for deadline := time.Now().Add(patience); !strings.HasPrefix(redis("FUNCTION KILL"), "BUSY"); {
 		if time.Now().After(deadline) {
 			t.Fatal("the script does not run")

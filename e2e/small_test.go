@@ -121,8 +121,8 @@ func (m *smallMedia) used(t *testing.T) (most int64) {
 	return most
 }
 
-// Media with 4 KiB each survive SIGKILL and take so little that 3,000 leave 80 % of disks of
-// 2 GiB free. It is long with any number, as it waits for idle media to be closed.
+// Media with 4 KiB each survive SIGKILL and take so little that 3,000 leave 80 % of disks of 2 GiB free. The test is
+// slow with any number of media, as it waits for idle media to be closed.
 func TestSmallMedia(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()

@@ -23,12 +23,12 @@ import (
 type prober struct {
 	name     string
 	step     func() error
-	began    atomic.Int64 // when the last successful step began, in Unix nanoseconds
+	began    atomic.Int64 // began is when the last successful step began, in Unix nanoseconds.
 	failures atomic.Int64
-	lastErr  atomic.Value // string
+	lastErr  atomic.Value // lastErr holds a string.
 }
 
-// errLost marks what a client found wrong although it had been told of no failure.
+// errLost marks wrong data that a client read although it had seen no error.
 var errLost = errors.New("acknowledged data were lost")
 
 func (p *prober) run(ctx context.Context, t *testing.T) {
@@ -168,7 +168,7 @@ type stall struct {
 	servers  int
 	stopped  []int
 	pause    time.Duration
-	takeover bool // the others can take the media over meanwhile
+	takeover bool // takeover says that the other servers can take the media over meanwhile.
 }
 
 // clients starts the cluster and returns clients of every kind at its first two servers.
@@ -190,7 +190,7 @@ func (st stall) clients(t *testing.T) (c *cluster, list []*prober) {
 		run(t, "mkdir", dir)
 		s.atoll("mount", "files", dir)
 		t.Cleanup(func() { _ = syscall.Unmount(dir, syscall.MNT_DETACH) })
-		uri := func(name string) string { // "volume url" would name the primary
+		uri := func(name string) string { // "volume url" would name the primary.
 			return nbd.Address{Network: "unix", Addr: filepath.Join(s.data, "nbd.sock"), Export: name}.String()
 		}
 		for name, step := range map[string]func() error{

@@ -22,7 +22,7 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// The media of the upgrade test. They belong to alice; bob has none.
+// These are the media of the upgrade test. They belong to alice; bob has none.
 const (
 	upgradeVolume   = "alice/disk"
 	upgradeFiles    = "alice/files"
@@ -33,7 +33,7 @@ const (
 // recordStore is a medium as a client reaches it through one server. Each record is
 // written once, so a retry does no harm. One goroutine at a time uses it.
 type recordStore interface {
-	put(ctx context.Context, id int, value []byte) error // durable when it returns nil
+	put(ctx context.Context, id int, value []byte) error // The record is durable when put returns nil.
 	get(ctx context.Context, id int) ([]byte, error)
 	Close() error
 }
@@ -100,7 +100,7 @@ type recordWriter struct {
 	name    string
 	store   recordStore
 	first   int
-	acked   atomic.Int64 // how many
+	acked   atomic.Int64 // acked counts the acknowledged records.
 	failed  atomic.Int64
 	lastErr atomic.Pointer[error]
 }
@@ -137,8 +137,8 @@ func (w *recordWriter) run(ctx context.Context, t *testing.T) {
 // upgrade is a cluster with a writer for each kind of medium at each server.
 type upgrade struct {
 	cluster
-	redis   []string          // address of each server
-	writers [][]*recordWriter // by server, then by kind
+	redis   []string          // redis holds each server's Redis address.
+	writers [][]*recordWriter // writers is indexed by server, then by kind.
 	backups int
 }
 
@@ -211,7 +211,7 @@ func (u *upgrade) serveFrom(primary int) {
 	for _, name := range []string{upgradeVolume, upgradeFiles, upgradeDatabase} {
 		eventually(u.t, name+" is handed over", func() bool {
 			r := asked.try("move", name, "--to", s.api())
-			if r.code != 0 && r.code != 6 && r.code != 7 { // busy and unavailable may be retried
+			if r.code != 0 && r.code != 6 && r.code != 7 { // Busy and unavailable may be retried.
 				u.t.Fatalf("move %s: exit code %d: %s", name, r.code, r.err)
 			}
 			return r.code == 0
@@ -255,7 +255,7 @@ func (u *upgrade) verify() {
 				reader := u.writers[(i+1)%upgradeServers][kind].store
 				for n := range w.acked.Load() {
 					got, err := reader.get(u.t.Context(), w.id(n))
-					if err != nil { // the end of the load may have broken the connection
+					if err != nil { // The end of the load may have broken the connection.
 						got, err = reader.get(u.t.Context(), w.id(n))
 					}
 					if err != nil || !bytes.Equal(got, recordValue(w.id(n))) {

@@ -41,7 +41,7 @@ func TestPlainUserMounts(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, dir := range []string{"m", "n"} {
-		t.Cleanup(func() { _ = unix.Unmount(filepath.Join(home, dir), unix.MNT_FORCE|unix.MNT_DETACH) }) // after a failure
+		t.Cleanup(func() { _ = unix.Unmount(filepath.Join(home, dir), unix.MNT_FORCE|unix.MNT_DETACH) }) // A mount remains only after a failure.
 	}
 	// fusermount3 fails to mount once after the file "fail" was made.
 	const flaky = "#!/bin/sh\nif [ $1 = -o ] && /bin/rm \"${0%/*}/fail\" 2>/dev/null; then exit 1; fi\nexec "
@@ -49,7 +49,7 @@ func TestPlainUserMounts(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(home, "script"), []byte(flaky+program+` "$@"`), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	run(t, "install", filepath.Join(home, "script"), filepath.Join(home, "fusermount3")) // no fork of ours has it open for writing
+	run(t, "install", filepath.Join(home, "script"), filepath.Join(home, "fusermount3")) // install makes the copy, so no fork of this process has it open for writing.
 	shell := func(ctx context.Context, script string) *exec.Cmd {
 		cmd := exec.CommandContext(ctx, "sh", "-ec", script)
 		cmd.Env = environ(home, "PATH="+home+":"+filepath.Dir(atollPath)+":/usr/bin:/bin", "ATOLL_SERVER=http://"+s.api())
@@ -81,7 +81,7 @@ func TestPlainUserMounts(t *testing.T) {
 	expect("cat m/.versions/one/a; atoll mount"+login+" | grep -F "+home+"/", "1 2 photos on "+home+"/m (mounted by another process)")
 	expect("exec 3<m/a; ! atoll umount m 2>/dev/null", "")
 
-	// Another server forwards the mount to the primary, and the user's rights with it.
+	// Another server forwards the mount to the primary, and the user's permissions with it.
 	gateway := (&cluster{t: t, all: []*server{s}}).join("gateway")
 	expect("mkdir n; atoll mount photos:/d n --server http://"+gateway.api()+login+"; echo 4 >n/b; chmod u+s n/b 2>/dev/null || cat m/d/b; atoll umount n", "4")
 	gateway.stop()
@@ -93,7 +93,7 @@ func TestPlainUserMounts(t *testing.T) {
 	if err := holder.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = holder.Wait() }) // the end of the test's context has killed it
+	t.Cleanup(func() { _ = holder.Wait() }) // The end of the test's context has killed it.
 	expect("cat opened", "")
 	s.stop()
 	s.start()
@@ -113,7 +113,7 @@ func TestPlainUserMounts(t *testing.T) {
 	expect("atoll umount m; ls m; atoll mount photos@one m"+login+"; cat m/a; atoll umount m; atoll cp photos:/a -"+login, "1 2 1 2 3")
 }
 
-// One user gets only so many mounts, and a new one when another has ended.
+// One user gets a limited number of mounts, and a new one when another has ended.
 func TestUserMountsAreLimited(t *testing.T) {
 	t.Parallel()
 	s := startServer(t)

@@ -15,8 +15,8 @@ import (
 // emulated are the commands that parse the command lines of other programs.
 var emulated = []string{"rbd", "curve", "curve-nbd"}
 
-// checkEmulated has one of them parse a command line with --help added, so that it runs nothing,
-// and finds the line's command and options in the help.
+// checkEmulated has an emulated command parse a command line with --help added, so that it runs nothing, and finds the
+// line's command and options in the help.
 func checkEmulated(args []string) error {
 	if len(args) == 1 || args[1] == "COMMAND" {
 		return nil
@@ -30,7 +30,7 @@ func checkEmulated(args []string) error {
 	switch word := args[1]; {
 	case word == "help" || word == "--help":
 		return nil
-	case args[0] == "rbd" && strings.Contains(out.String(), "\n    "+strings.Join(args[1:], " ")+" "): // a group of commands
+	case args[0] == "rbd" && strings.Contains(out.String(), "\n    "+strings.Join(args[1:], " ")+" "): // The words name a group of commands.
 		return nil
 	case slices.Contains(help, "<command>") && args[0] == "rbd", args[0] == "curve-nbd" && !slices.Contains(help, word):
 		return fmt.Errorf("%s has no such command", args[0])

@@ -30,10 +30,10 @@ var publicPackages = []string{".", "cbd", "mimei", "python", "web"}
 // cache usually has.
 func loadPackage(t *testing.T, dir string) (*token.FileSet, *types.Package) {
 	t.Helper()
-	if _, err := os.ReadDir(dir); err != nil { // makes "go test" depend on the sources
+	if _, err := os.ReadDir(dir); err != nil { // This read makes "go test" depend on the sources.
 		t.Fatal(err)
 	}
-	trim := fmt.Sprint("-trimpath=", *recordFrom != "") // it compiles everything again
+	trim := fmt.Sprint("-trimpath=", *recordFrom != "") // With -trimpath, Go compiles everything again.
 	list := exec.Command("go", "list", trim, "-export", "-f", "{{.ImportPath}} {{.Export}}", ".")
 	list.Dir, list.Stderr = dir, t.Output()
 	out, err := list.Output()

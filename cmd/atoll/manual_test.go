@@ -28,8 +28,8 @@ type page struct {
 	generated bool
 	anchors   []string
 	links     []string
-	spans     []string            // inline code
-	blocks    map[string][]string // fenced code, by language
+	spans     []string            // spans holds the inline code.
+	blocks    map[string][]string // blocks holds the fenced code, by language.
 }
 
 // tracked lists the repository's files that match the patterns.

@@ -73,7 +73,7 @@ func readFile(t *testing.T, path string) string {
 func plainTree(t *testing.T) *cobra.Command {
 	for _, kv := range os.Environ() {
 		if name, _, _ := strings.Cut(kv, "="); strings.HasPrefix(name, "ATOLL_") {
-			t.Setenv(name, "") // restores it afterwards
+			t.Setenv(name, "") // Setenv restores the variable after the test.
 			os.Unsetenv(name)
 		}
 	}
@@ -113,7 +113,7 @@ func writeCommand(t *testing.T, b *bytes.Buffer, c *cobra.Command) {
 		t.Fatal(err)
 	}
 	if c.Long != "" {
-		c.Long = "```text\n" + strings.TrimSpace(c.Long) + "\n```" // laid out for a terminal
+		c.Long = "```text\n" + strings.TrimSpace(c.Long) + "\n```" // The text is laid out for a terminal.
 	}
 	var section strings.Builder
 	if err := doc.GenMarkdown(c, &section); err != nil {
@@ -132,7 +132,7 @@ func writeCommand(t *testing.T, b *bytes.Buffer, c *cobra.Command) {
 		b.WriteString("\n")
 	}
 	for _, sub := range subs {
-		if c.Name() != "completion" { // cobra's own texts, one for each shell
+		if c.Name() != "completion" { // Its subcommands have cobra's own texts, one for each shell.
 			writeCommand(t, b, sub)
 		} else {
 			fmt.Fprintf(b, "## %s\n\nPrints the script; its help says how to install it.\n\n", sub.CommandPath())

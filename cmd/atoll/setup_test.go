@@ -82,7 +82,7 @@ func TestSetupRefusesFlags(t *testing.T) {
 
 // fakeSystemd records what it is asked to change.
 type fakeSystemd struct {
-	failure string // of the server at its start
+	failure string // The server fails to start with this message.
 	changes []string
 }
 
@@ -107,7 +107,7 @@ func (f *fakeSystemd) run(_ context.Context, program string, args ...string) (st
 func TestSetupRepeated(t *testing.T) {
 	data, systemd := t.TempDir(), &fakeSystemd{failure: "the token is not valid"}
 	s := service{configPath: filepath.Join(t.TempDir(), "atoll", "atoll.toml"), defaultData: t.TempDir(), run: systemd.run, out: io.Discard}
-	s.check = func(*server.Config) error { return nil } // the default ports may be in use
+	s.check = func(*server.Config) error { return nil } // The default ports may be in use.
 	setUp := func(args ...string) error {
 		cfg, text, err := setupConfig(serverFlags(t, append([]string{"--listen", "127.0.0.1", "--data", data}, args...)...))
 		if err != nil {

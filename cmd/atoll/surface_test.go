@@ -198,7 +198,7 @@ func describePython(t *testing.T, s surface) {
 	if _, err := exec.LookPath("python3"); err != nil && *recordTo == "" {
 		t.Skip("python3 is not installed")
 	}
-	if _, err := os.Stat("../../python/curvefs.py"); err != nil { // also makes "go test" depend on it
+	if _, err := os.Stat("../../python/curvefs.py"); err != nil { // This also makes "go test" depend on the file.
 		t.Fatal(err)
 	}
 	out, err := exec.Command("python3", "-B", "testdata/describe.py", "../../python").CombinedOutput()

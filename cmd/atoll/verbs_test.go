@@ -26,10 +26,10 @@ import (
 // testKind is a kind of medium, with the commands that put a short text into one and read it back.
 type testKind struct {
 	word, name  string
-	size        string // the argument of create, if any
-	write, read string // with %s for the medium
+	size        string // size is the argument of create, if it takes one.
+	write, read string // In these commands, %s stands for the medium.
 	encode      func(text string) string
-	changed     string // in the list of changes after a write
+	changed     string // The list of changes shows this text after a write.
 }
 
 var testKinds = []testKind{
@@ -130,7 +130,7 @@ func (s shell) hasVersions(name, want string) {
 func TestVerbs(t *testing.T) {
 	tiertest.Standard(t)
 	code := servertest.Run(func(srv *server.Server) int {
-		for _, k := range testKinds { // first, because the log slows down after a burst
+		for _, k := range testKinds { // These run first, because the event log slows down after a burst.
 			t.Run(k.word+" events", func(t *testing.T) { checkEvents(shell{t}, k) })
 		}
 		for _, k := range testKinds {
@@ -181,13 +181,13 @@ func checkMeaning(s shell, k testKind, prefix, name string) {
 	s.exits(client.ExitBusy, "%s", do("rm %s@kept", name))
 	s.prints("would delete", "%s", do("rm %s@v1 -n", name))
 	s.hasVersions(name, "v1 kept")
-	s.exits(client.ExitUsage, "%s", do("rm %s --versions", name)) // it has no terminal to ask on
+	s.exits(client.ExitUsage, "%s", do("rm %s --versions", name)) // The command has no terminal to ask on.
 	s.exits(client.ExitUsage, "%s", do("rm %s@v1 %[1]s", name))
 	s.run("%s", do("rm %s --versions --yes", name))
 	s.hasVersions(name, "kept")
 	s.run("%s", do("unprotect %s@kept", name))
 
-	s.run("%s", do("mv %s %[1]s-idle", name)) // which closes it
+	s.run("%s", do("mv %s %[1]s-idle", name)) // Renaming closes the medium.
 	name += "-idle"
 	type listed struct {
 		Name, Path             string
@@ -225,12 +225,12 @@ func checkRepeating(s shell, k testKind) {
 	s.run("backup %s@v2", name)
 	s.write(k, name, "rejected")
 	for _, c := range []struct {
-		line          string // NAME stands for the medium
-		first, second int    // exit codes
-		versions      string // after the second run
+		line          string // NAME stands for the medium.
+		first, second int    // These are the exit codes of the two runs.
+		versions      string // These versions exist after the second run.
 	}{
 		{"restore NAME@last", 0, 0, "v1 v2 - -"},
-		{"snap rm NAME@last", client.ExitUsage, client.ExitUsage, "v1 v2 - -"}, // it may mean the saved state
+		{"snap rm NAME@last", client.ExitUsage, client.ExitUsage, "v1 v2 - -"}, // "last" may mean the saved state.
 		{"protect NAME@last", client.ExitUsage, client.ExitUsage, "v1 v2 - -"},
 		{"rm NAME@last", client.ExitUsage, client.ExitUsage, "v1 v2 - -"},
 		{k.word + " create NAME " + k.size, client.ExitExists, client.ExitExists, "v1 v2 - -"},
@@ -243,7 +243,7 @@ func checkRepeating(s shell, k testKind) {
 		{"rm NAME@v2", 0, client.ExitNotFound, "v1 - -"},
 		{"restore NAME@last --discard", 0, 0, "v1 - -"},
 		{"rm NAME@v1", 0, client.ExitNotFound, "- -"},
-		{"restore NAME@last", client.ExitUsage, client.ExitUsage, "- -"}, // only rejected states are left
+		{"restore NAME@last", client.ExitUsage, client.ExitUsage, "- -"}, // Only rejected states are left.
 		{"clone NAME NAME-2", 0, client.ExitExists, "- - -"},
 		{"flatten NAME-2", 0, client.ExitUsage, "- - -"},
 		{"mv NAME-2 NAME --replace", 0, client.ExitNotFound, ""},
@@ -263,11 +263,11 @@ func checkRepeating(s shell, k testKind) {
 	s.run("rm %s", name)
 	s.exits(client.ExitNotFound, "rm %s", name)
 	s.run("trash restore %s", name)
-	s.exits(client.ExitExists, "trash restore %s", name) // the trash still has the replaced one
+	s.exits(client.ExitExists, "trash restore %s", name) // The trash still has the replaced one.
 	s.prints("first", k.read, name)
 }
 
-// checkOtherKinds aims the verbs of the other kinds at a medium.
+// checkOtherKinds runs the verbs of the other kinds on a medium.
 func checkOtherKinds(s shell, k testKind, srv *server.Server) {
 	name := k.word + "-target"
 	s.create(k, name)
@@ -290,12 +290,12 @@ func checkOtherKinds(s shell, k testKind, srv *server.Server) {
 		}
 		s.run("info %s", own)
 		s.prints("none", "%s schedule %s", other.word, name)
-		s.prints("v1", "%s versions %s", other.word, name) // what does no harm works as it always has
+		s.prints("v1", "%s versions %s", other.word, name) // Harmless verbs accept any kind.
 	}
 	s.hasVersions(name, "v1")
 	s.prints("second", k.read, name)
 
-	if out := s.run("__complete %s info %s-t", k.word, k.word); !strings.Contains(out, name) && !strings.HasPrefix(out, ":") { // nothing if the server is slow
+	if out := s.run("__complete %s info %s-t", k.word, k.word); !strings.Contains(out, name) && !strings.HasPrefix(out, ":") { // Completion offers nothing if the server is slow.
 		s.Errorf("completion: %s", out)
 	}
 	page := httptest.NewRecorder()
@@ -368,13 +368,13 @@ func checkFileVerbs(s shell) {
 	}
 	s.prints("second", "fs cat photos:/note")
 	s.prints("b/", "fs ls photos:/a")
-	s.run("mkdir -P other:/a") // without such a file system, it is a directory of media
+	s.run("mkdir -P other:/a") // Without such a file system, it is a directory of media.
 	s.prints("a/", "ls other:/")
 	s.prints("7 days", "fs deleted photos --days 7")
 	s.prints("7 days", "fs trash photos")
 }
 
-// checkAsUser: the check of the kind neither drains a password's pipe nor hides what was refused.
+// checkAsUser verifies that the check of the kind neither drains a password's pipe nor hides what was refused.
 func checkAsUser(s shell) {
 	if code, _, errOut := s.try("secret\n", "user add alice"); code != 0 {
 		s.Fatal(errOut)
@@ -399,7 +399,7 @@ func checkAsUser(s shell) {
 // checkSuperseded runs hidden commands, and those that earlier releases lacked.
 func checkSuperseded(s shell) {
 	s.create(testKinds[0], "old")
-	s.prints("4096  data", "volume diff old@v1") // all data, not the changes since
+	s.prints("4096  data", "volume diff old@v1") // This lists all data, not the changes since v1.
 	s.run("snap create old@v2")
 	s.run("volume snap rm old@last")
 	s.run("snap rollback old@v1")
@@ -409,7 +409,7 @@ func checkSuperseded(s shell) {
 	s.run("volume trash restore older --image oldest")
 	s.prints("first", "volume export oldest -")
 	s.run("volume rename photos pictures")
-	s.run("volume restore pictures@v1") // the release's hint for undoing a restore of any kind
+	s.run("volume restore pictures@v1") // Release 0.1.0 suggests this for undoing a restore of any kind.
 
 	if code, _, errOut := s.try("data", "volume import - coded --redundancy replicas=2"); code != 0 {
 		s.Fatal(errOut)
@@ -450,7 +450,7 @@ func TestVerbsAreTheSame(t *testing.T) {
 
 func TestHelpFitsOneScreen(t *testing.T) {
 	help := printed(t, "--help")
-	if lines := strings.Count(help, "\n"); lines > 23 || help != printed(t) || help != printed(t, "help") { // the prompt takes one
+	if lines := strings.Count(help, "\n"); lines > 23 || help != printed(t) || help != printed(t, "help") { // The prompt takes the 24th line.
 		t.Errorf("%d lines:\n%s", lines, help)
 	}
 	if n := strings.Count(help, "\n  "); n != 12 {

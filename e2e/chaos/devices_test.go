@@ -31,8 +31,8 @@ type deviceDrill struct {
 	*Cluster
 	t       *testing.T
 	volumes []string
-	steps   []*atomic.Int64 // of each client
-	plainAt *Server         // the gateway of the plain client
+	steps   []*atomic.Int64 // steps counts each client's completed steps.
+	plainAt *Server         // plainAt is the gateway of the plain client.
 }
 
 // repeatRounds runs one round, or more until the time in CHAOS_DEVICES has passed.
@@ -54,7 +54,7 @@ func TestDevices(t *testing.T) {
 	}
 	d := &deviceDrill{Cluster: newCluster(t, 4, 3), t: t, volumes: []string{"ext4", "xfs", plainVolume}}
 	d.plainAt = d.Servers[3]
-	for _, s := range d.Others(d.plainAt) { // the cluster's own certificates, and access keys
+	for _, s := range d.Others(d.plainAt) { // These servers use the cluster's own certificates, and access keys.
 		s.args = s.args[:slices.Index(s.args, d.keys.serverFlags()[0])]
 		must(t, s.Stop())
 		d.start(s)
@@ -64,7 +64,7 @@ func TestDevices(t *testing.T) {
 		must(t, err)
 	}
 	for _, kind := range d.volumes[:2] {
-		t.Cleanup(func() { _, _ = d.remote("volume", "detach", kind, "--force") }) // only after a failure is it there
+		t.Cleanup(func() { _, _ = d.remote("volume", "detach", kind, "--force") }) // A device remains only after a failure.
 		d.mustRemote("volume", "attach", kind, "--mkfs", kind, "--mount", d.World.path(kind))
 	}
 
@@ -138,7 +138,7 @@ func (d *deviceDrill) fio(kind string, n int64, verifyOnly bool) error {
 	if verifyOnly {
 		return d.Clients.run("", "fio", append(args, "--verify_only")...)
 	}
-	if n%2 == 1 { // a new file, so that the journal has work
+	if n%2 == 1 { // A new file gives the journal work.
 		if err := os.RemoveAll(path); err != nil {
 			return err
 		}
@@ -147,8 +147,7 @@ func (d *deviceDrill) fio(kind string, n int64, verifyOnly bool) error {
 	return d.Clients.run("", "fio", append(args, "--rate_iops=,300")...)
 }
 
-// plainClient returns the steps of a client that has one connection for good. Each checks a block
-// and overwrites it.
+// plainClient returns the steps of a client that never reconnects. Each checks a block and overwrites it.
 func (d *deviceDrill) plainClient() func(n int64) error {
 	const blocks = 64
 	conn, err := d.dialVolume(d.t.Context(), d.plainAt, plainVolume)
@@ -178,7 +177,7 @@ func overwrite(ctx context.Context, conn *nbd.Client, block int, old, stamp uint
 	return conn.WriteAt(ctx, p, off, false)
 }
 
-// round has each fault once. The plain client's gateway is spared.
+// round injects each fault once. The plain client's gateway is spared.
 func (d *deviceDrill) round() {
 	servers := d.Others(d.plainAt)
 	primary := servers[rand.IntN(len(servers))]
@@ -256,7 +255,7 @@ func (d *deviceDrill) through(what string, fault func()) {
 	d.t.Logf("%s: no error after %v", what, time.Since(begun).Round(time.Millisecond))
 }
 
-// checkFileSystem proves a file system clean after some passes of fio, and their data there.
+// checkFileSystem verifies that a file system is clean after some passes of fio, and holds their data.
 func (d *deviceDrill) checkFileSystem(kind string, passes int64) {
 	log, err := os.ReadFile(d.World.path("clients", "attach", kind+".log"))
 	must(d.t, err)

@@ -81,7 +81,7 @@ func (d *drill) startRegisters(t *testing.T, fault string) {
 	must(t, d.n.Registers.AllServed(t.Context(), recoveryLimit))
 }
 
-// judgeRegisters ends the registers' round, also one that has failed.
+// judgeRegisters ends the registers' round, even if it has failed.
 func (d *drill) judgeRegisters(t *testing.T, faults []Fault) {
 	t.Helper()
 	r := d.n.Registers

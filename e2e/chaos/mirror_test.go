@@ -106,7 +106,7 @@ func writeRound(ctx context.Context, c *Cluster, s *Server, n uint64) error {
 	if err := fill("first"); err != nil {
 		return err
 	}
-	// A write that timed out may still arrive, and must not take the key back.
+	// A write that timed out may still arrive, and must not decrease the key.
 	if err := r.redis().ZAdd(ctx, "rounds", redis.Z{Score: float64(n), Member: n}).Err(); err != nil {
 		return err
 	}
@@ -184,13 +184,13 @@ func mirroredRound(ctx context.Context, c *Cluster, s *Server) (uint64, error) {
 	r := redisConn{at: s}
 	defer r.disconnect()
 	keys, err := r.redis().ZCard(ctx, "rounds").Uint64()
-	if err == nil && (keys < last || keys > first) { // connections follow a moment later
+	if err == nil && (keys < last || keys > first) { // Connections switch to a new snapshot a moment later.
 		err = fmt.Errorf("the database has round %d, and the volumes %d and %d", keys, first, last)
 	}
 	return last, err
 }
 
-// reaches waits until a cluster has a round, and fails at once on a state that is not whole.
+// reaches waits until a cluster has a round, and fails immediately on an inconsistent state.
 func reaches(t *testing.T, c *Cluster, round uint64) (got uint64) {
 	t.Helper()
 	tries := 0
@@ -210,9 +210,8 @@ func reaches(t *testing.T, c *Cluster, round uint64) (got uint64) {
 	return got
 }
 
-// A mirror between two clusters of three hosts stays whole and catches up through cuts, kills and
-// full disks, and changes sides. The small size kills one server of each cluster, has a short cut,
-// and fills no disks.
+// A mirror between two clusters of three hosts stays consistent and catches up through cuts, kills and full disks, and
+// reverses its direction. The small size kills one server of each cluster, has a short cut, and fills no disks.
 func TestMirrorAcrossHosts(t *testing.T) {
 	tiertest.Extended(t)
 	if !inWorld(t) {
@@ -238,7 +237,7 @@ func TestMirrorAcrossHosts(t *testing.T) {
 	stop := startWriter(t, east, &acked)
 	reaches(t, west, 1)
 
-	// interrupt begins a transfer, and lets a fault fall somewhere into it.
+	// interrupt begins a transfer, and injects a fault at some point during it.
 	interrupt := func(follower *Cluster, fault func()) {
 		synced := make(chan struct{})
 		ctx, cancel := context.WithCancel(t.Context())
@@ -287,7 +286,7 @@ func TestMirrorAcrossHosts(t *testing.T) {
 	t.Log("cut the clusters apart")
 	interrupt(west, cut)
 	if full {
-		must(t, retry.Sleep(t.Context(), 70*time.Second)) // until connections have timed out
+		must(t, retry.Sleep(t.Context(), 70*time.Second)) // This lets the connections time out.
 	}
 	reaches(t, west, 1)
 	must(t, w.Heal())
@@ -332,7 +331,7 @@ func TestMirrorAcrossHosts(t *testing.T) {
 			_, err := Eventually(t.Context(), healLimit, "few versions of "+name, func(ctx context.Context) error {
 				var list struct{ Versions []struct{ Number uint64 } }
 				err := c.Servers[0].Ask(ctx, &list, "versions", name, "--all")
-				if err == nil && len(list.Versions) > 5 { // two snapshots, a pending one, the diverged one and where that branched off
+				if err == nil && len(list.Versions) > 5 { // The five are two snapshots, a pending one, the diverged one and its branch point.
 					err = fmt.Errorf("it has %v", list.Versions)
 				}
 				return err

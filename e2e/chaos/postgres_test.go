@@ -22,7 +22,7 @@ type postgresDrill struct {
 	*Cluster
 	t   *testing.T
 	at  *Server
-	pid int // of a process in the namespace
+	pid int // pid identifies a process in the namespace.
 }
 
 // A run of pgbench goes through kills, restarts and moves. It must see no
@@ -49,7 +49,7 @@ func TestMountedPostgres(t *testing.T) {
 	d.enterNamespace()
 	const start = `pg_ctl -w -t 300 -D . -l log -o "-k /tmp -c listen_addresses= -c shared_buffers=4MB" start >/dev/null`
 	d.must("initdb -A trust --no-sync -k -D . >/dev/null; " + start + "; pgbench -iq postgres 2>&1")
-	defer func() { _, _ = d.postgres("pg_ctl -m immediate -D . stop") }() // only after a failure does it run
+	defer func() { _, _ = d.postgres("pg_ctl -m immediate -D . stop") }() // PostgreSQL still runs only after a failure.
 
 	finishSharers := d.startSharers(d.sharers()...)
 	var report string
@@ -111,7 +111,7 @@ func postgresPrograms() string {
 	return filepath.Dir(found[len(found)-1])
 }
 
-// postgres runs a script as that user, in its data directory.
+// postgres runs a script as the user postgres, in its data directory.
 func (d *postgresDrill) postgres(script string) (string, error) {
 	script = "cd /mnt; PATH=" + postgresPrograms() + ":$PATH; export PGHOST=/tmp; " + script
 	out, err := program(context.Background(), nil, "nsenter", "-t", strconv.Itoa(d.pid), "-m", "runuser", "-u", "postgres", "--", "sh", "-ec", script)
@@ -125,7 +125,7 @@ func (d *postgresDrill) must(script string) string {
 	return out
 }
 
-// round has each fault once, with the primary at the mount's server and elsewhere.
+// round injects each fault once, with the primary at the mount's server and elsewhere.
 func (d *postgresDrill) round() {
 	other := d.Servers[0]
 	start := func(s *Server) { must(d.t, s.Start(d.t.Context())) }

@@ -10,7 +10,7 @@ func TestJudgeRegisters(t *testing.T) {
 	read := func(stamp uint64, call, ret int64) op { return op{0, false, stamp, call, ret} }
 	for _, c := range []struct {
 		what                string
-		ops                 []op // after an acknowledged write of 1
+		ops                 []op // These follow an acknowledged write of 1.
 		wrongKey, wrongFile bool
 	}{
 		{"old, then new", []op{write(2, 3, 8), read(1, 4, 5), read(2, 6, 7)}, false, false},
@@ -32,7 +32,7 @@ func TestJudgeRegisters(t *testing.T) {
 
 func TestJudgeStatus(t *testing.T) {
 	const s = int64(time.Second)
-	// The writer waits from second 10 to 40, with one retry, and then for good.
+	// The writer waits from second 10 to 40, with one retry, and then indefinitely.
 	writer := &registerClient{at: &Server{}, writer: true, ops: []op{{call: 10 * s, ret: openEnd}, {call: 30 * s, ret: 40 * s}}}
 	r := &Registers{clients: []*registerClient{writer}, repaired: 65 * s}
 	for at, wrong := range map[int64]bool{24: false, 25: true, 33: true, 38: false, 50: false, 56: true, 70: false} {

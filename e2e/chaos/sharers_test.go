@@ -11,8 +11,8 @@ import (
 
 const sharedFiles = "shared"
 
-// sharerScript appends to a common log, renames a file of its own, and counts under a lock, without
-// ever syncing. It prints how often.
+// sharerScript appends to a common log, renames a file of its own, and counts under a lock, without ever syncing. It
+// prints the number of rounds.
 const sharerScript = `set -e
 n=0
 until [ -e enough ]; do
@@ -34,7 +34,7 @@ func (d *postgresDrill) startSharers(at ...*Server) (finish func()) {
 		must(d.t, err)
 	}
 	d.atoll("fs", "create", sharedFiles, "--redundancy", "replicas=3")
-	first := d.Servers[0] // its mount takes the cache lease, so that the others have none
+	first := d.Servers[0] // Its mount takes the cache lease, so that the others have none.
 	for _, s := range append([]*Server{first}, at...) {
 		must(d.t, os.Mkdir(dir(s), 0o700))
 		run(s, "mount", sharedFiles, dir(s))

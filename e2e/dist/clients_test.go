@@ -73,13 +73,13 @@ func TestGoFromGit(t *testing.T) {
 		"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://" + dir + "/atoll.git.insteadOf", "GIT_CONFIG_VALUE_0=https://" + module, "GIT_ALLOW_PROTOCOL=file",
 		// Other modules come from the machine's cache, which stays as it is.
 		"GOPRIVATE=" + filepath.Dir(module), "GOPROXY=file://" + run(t, "go", "env", "GOMODCACHE") + "/cache/download", "GOSUMDB=off", "GOMODCACHE=" + dir + "/modules",
-		"GOFLAGS=-trimpath -modcacherw", "CGO_ENABLED=0", // as "make dist" compiles, to share its work
+		"GOFLAGS=-trimpath -modcacherw", "CGO_ENABLED=0", // These match "make dist", to share its build cache.
 		"GOBIN=" + dir, "GOWORK=off", "XDG_RUNTIME_DIR=" + dir, "ATOLL_RUNTIME_DIR=" + dir + "/run",
 	}
 	t.Run("install", func(t *testing.T) {
 		runIn(t, dir, env, "go", "install", module+"/cmd/atoll@"+commit)
 		version := strings.TrimSuffix(run(t, "bash", repo+"/scripts/version.sh"), "+dirty")
-		if run(t, "git", "tag", "--points-at", "HEAD") == "" { // of a tag, Go records no commit
+		if run(t, "git", "tag", "--points-at", "HEAD") == "" { // Go records no commit for a tagged version.
 			version += " (commit " + commit[:12]
 		}
 		contains(t, run(t, dir+"/atoll", "version"), "atoll "+version, ", format level ")

@@ -38,8 +38,8 @@ func TestTenCommands(t *testing.T) {
 	t.Error("the page mounts no volume")
 }
 
-// The page's commands make of three empty machines a cluster that admits no stranger, and
-// whose mounted volume outlasts a restart of its server and the loss of a machine.
+// The page's commands turn three empty machines into a cluster that admits no stranger, and whose mounted volume
+// outlasts a restart of its server and the loss of a machine.
 func TestClusterSetup(t *testing.T) {
 	var hosts []*host
 	for i := range 3 {
@@ -49,10 +49,10 @@ func TestClusterSetup(t *testing.T) {
 	first, third := hosts[0], hosts[2]
 	t.Cleanup(func() { _, _ = first.try("sudo atoll volume detach data --force") })
 
-	var tokens []string // pairs of the page's name and the value
+	var tokens []string // tokens alternates the page's placeholders and their values.
 	for _, c := range pageCommands(t) {
 		h, line := hosts[c.machine], strings.ReplaceAll(c.line, "amd64", runtime.GOARCH)
-		if h == third && strings.Contains(line, "atoll setup") { // after a reader's usual mistakes
+		if h == third && strings.Contains(line, "atoll setup") { // A reader's usual mistakes come first.
 			h.fails(strings.NewReplacer("TOKEN3", tokens[3], "10.0.0.3", "10.0.0.2").Replace(line), "not an address of this machine")
 			h.fails(strings.ReplaceAll(line, "TOKEN3", tokens[1]), "token")
 		}

@@ -38,7 +38,7 @@ func debianRoot(t *testing.T) string {
 // host is a test host. The user alice may use sudo there.
 type host struct {
 	t        *testing.T
-	pid      string // of its systemd
+	pid      string // pid identifies the host's systemd.
 	powerOff func()
 }
 
@@ -67,7 +67,7 @@ func boot(t *testing.T, name, packages string) *host {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		_ = cmd.Wait() // it ends by being killed
+		_ = cmd.Wait() // The process was killed.
 	}()
 	h.powerOff = sync.OnceFunc(func() {
 		select {

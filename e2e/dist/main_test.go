@@ -16,7 +16,7 @@ import (
 const (
 	repo = "../.."
 
-	// patience bounds a wait for what must happen some time.
+	// patience bounds a wait for what must happen eventually.
 	patience = 5 * time.Minute
 
 	// tourPassed is what the tour prints when its export equals its import.
@@ -52,7 +52,7 @@ func distVersion(t *testing.T) string {
 
 // try runs a program and returns its standard output, and its standard error as part of the error.
 func try(dir string, env []string, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute) // some compile Atoll
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute) // Some commands compile Atoll.
 	defer cancel()
 	var out, errOut strings.Builder
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)

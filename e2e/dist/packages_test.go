@@ -61,13 +61,13 @@ func TestArchive(t *testing.T) {
 func TestMakeInstall(t *testing.T) {
 	distDir(t)
 	root := t.TempDir()
-	for range 2 { // the second replaces the first
+	for range 2 { // The second installation replaces the first.
 		run(t, "make", "-C", repo, "install", "DESTDIR="+root)
 	}
 	checkTree(t, root+"/usr/local", "share/zsh/site-functions/_atoll")
 	contains(t, readFile(t, root, "usr/local/lib/systemd/system/atoll.service"), "\nExecStart=/usr/local/bin/atoll server\n")
 	contains(t, run(t, "readlink", root+"/sbin/mount.atoll", root+"/sbin/mount.fuse.atoll"), "/usr/local/bin/atoll\n/usr/local/bin/atoll")
-	contains(t, run(t, "chroot", root, "/usr/local/bin/atoll", "version"), "format level") // so it is static
+	contains(t, run(t, "chroot", root, "/usr/local/bin/atoll", "version"), "format level") // Only a static binary runs in the chroot.
 }
 
 // The package starts nothing, and on a machine without Go its binary plays the tour for a plain user.

@@ -55,7 +55,7 @@ func (c apiClient) close() { c.Close() }
 var publicRPCs = []protoreflect.Name{"GetStatus", "ListNodes", "Diagnose", "Join", "ParseQuantity", "ListVolumes", "ListTrash", "ListUsers", "ListTasks",
 	"CountMedia", "GetHistory", "GetCapacity"}
 
-// operations has each RPC of each service, with the medium in every field that can name one.
+// operations returns each RPC of each service, with the medium in every field that can name one.
 func (apiDriver) operations(t *testing.T, at target) (all []operation) {
 	fields := map[protoreflect.Name]any{"media": []string{at.medium}}
 	for _, name := range []protoreflect.Name{"name", "path", "source", "from", "medium"} {
@@ -66,7 +66,7 @@ func (apiDriver) operations(t *testing.T, at target) (all []operation) {
 	for i := range services.Len() {
 		service := services.Get(i)
 		if service.FullName() == atollv1connect.DemoServiceName {
-			continue // only demos serve it
+			continue // Only demos serve this service.
 		}
 		for j := range service.Methods().Len() {
 			rpc := service.Methods().Get(j)
@@ -120,7 +120,7 @@ func (at target) call(ctx context.Context, rpc protoreflect.MethodDescriptor, re
 	}
 	body = append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(body))), body...)
 	reply, err := outcome(at.request(ctx, http.MethodPost, path, string(body), "Content-Type", "application/connect+json"))
-	const endOfStream = "\x02" // a stream has its error in its last message
+	const endOfStream = "\x02" // A stream has its error in its last message.
 	if strings.HasPrefix(reply, endOfStream) && strings.Contains(reply, "permission_denied") {
 		err = denied(reply)
 	}

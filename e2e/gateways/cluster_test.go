@@ -29,7 +29,7 @@ const patience = 90 * time.Second
 // maxConnections is the limit of server b.
 const maxConnections = 16
 
-// The environment variables that name other programs.
+// These environment variables name other programs to test.
 const (
 	entryProgram   = "ATOLL_ENTRY_PROGRAM"
 	primaryProgram = "ATOLL_PRIMARY_PROGRAM"
@@ -44,27 +44,27 @@ type user struct {
 // cluster is a storage server and three gateway servers.
 type cluster struct {
 	dir          string
-	store        *server // has the catalog and the disks, and is never disturbed
-	entry        *server // clients connect here
-	a, b         *server // take turns as primary
+	store        *server // store has the catalog and the disks, and is never disturbed.
+	entry        *server // Clients connect here.
+	a, b         *server // These alternate as the primary.
 	owner, other user
-	flooding     sync.Mutex // held while a test exhausts the connections of b
+	flooding     sync.Mutex // flooding is held while a test exhausts the connections of b.
 }
 
 // server is a process of the program.
 type server struct {
 	name            string
-	api, nbd, redis string      // TCP addresses
-	token           string      // root's
-	root            *api.Client // on its Unix socket
+	api, nbd, redis string      // These are TCP addresses.
+	token           string      // token is root's token.
+	root            *api.Client // root connects through the server's Unix socket.
 	cmd             *exec.Cmd
-	done            chan struct{} // closed when the process has ended
+	done            chan struct{} // done is closed when the process has ended.
 	exit            error
-	log             string // path
+	log             string // log is the path of the log file.
 }
 
 func startCluster(t *testing.T) *cluster {
-	dir, err := os.MkdirTemp("", "agw-") // short: the length of a socket's path is limited
+	dir, err := os.MkdirTemp("", "agw-") // The path must be short enough for a socket.
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,7 +172,7 @@ func (s *server) tail(n int) string {
 	return strings.Join(lines[max(0, len(lines)-n):], "")
 }
 
-func (s *server) signal(sig syscall.Signal) { _ = s.cmd.Process.Signal(sig) } // it may have ended
+func (s *server) signal(sig syscall.Signal) { _ = s.cmd.Process.Signal(sig) } // The process may have exited.
 
 func (s *server) kill() {
 	s.signal(syscall.SIGKILL)

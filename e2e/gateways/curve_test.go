@@ -87,7 +87,7 @@ func (curveClient) close() {}
 // curvePublic are the calls and actions that address no volume.
 var curvePublic = []string{"close", "clusterid", "poolsets", "CancelSnapshot", "GetFileSnapshotList", "GetCloneTaskList"}
 
-// operations has each call and each action, with all arguments that any of them takes.
+// operations returns each call and each action, with all arguments that any of them takes.
 func (curveDriver) operations(t *testing.T, at target) (all []operation) {
 	c, path := curveClient{at}, "/"+at.medium
 	calls, actions := curve.Operations()

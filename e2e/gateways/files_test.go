@@ -36,7 +36,7 @@ func (c filesClient) get(ctx context.Context) (string, error) {
 
 func (filesClient) close() {}
 
-// operations has each method that OPTIONS announces, with each query, on the medium and its version.
+// operations returns each method that OPTIONS announces, with each query, on the medium and its version.
 func (filesDriver) operations(t *testing.T, at target) (all []operation) {
 	add := func(public bool, method, path string, header ...string) {
 		all = append(all, operation{fmt.Sprint(method, " ", path, header), public, func(ctx context.Context) (string, error) {
@@ -67,7 +67,7 @@ func (filesDriver) operations(t *testing.T, at target) (all []operation) {
 // oversize sends long headers. Bodies are streamed, so that only free space limits them.
 func (filesDriver) oversize(ctx context.Context, at target) error {
 	r, err := at.request(ctx, http.MethodGet, files.Address(at.medium, valueFile), "", "X-Padding", strings.Repeat("x", 80<<10))
-	if r.status == http.StatusRequestHeaderFieldsTooLarge || errors.Is(err, syscall.ECONNRESET) { // which can overtake the reply
+	if r.status == http.StatusRequestHeaderFieldsTooLarge || errors.Is(err, syscall.ECONNRESET) { // The reset can overtake the reply.
 		return nil
 	}
 	return fmt.Errorf("status %d, error %v", r.status, err)

@@ -18,8 +18,8 @@ type response struct {
 	body   string
 }
 
-// newRequest makes one for the target's server, with the user's password if there is one.
-// header has names and values in turn.
+// newRequest builds a request for the target's server, with the user's password if there is one. header alternates
+// names and values.
 func (at target) newRequest(ctx context.Context, method, path, body string, header ...string) (*http.Request, error) {
 	r, err := http.NewRequestWithContext(ctx, method, "http://"+at.api+path, strings.NewReader(body))
 	if err != nil {

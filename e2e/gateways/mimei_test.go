@@ -83,8 +83,8 @@ func (c *mimeiClient) close() { _ = c.Close() }
 var mimeiPublic = strings.Fields(`Login LoginWithPPT Logout Register SessionInfo SetUserInfo SignPPT RequestService
 	MMCreate MMGetAppDataID MMList MFOpenTempFile`)
 
-// operations has each call that the server lists. Calls take a handle, or a session and a mid.
-// Handles are secret, so another user tries the mid and the own session in the place of one.
+// operations returns each call that the server lists. Calls take a handle, or a session and a mid. Handles are secret,
+// so another user tries the mid and their own session in place of a handle.
 func (mimeiDriver) operations(t *testing.T, at target) (all []operation) {
 	c, sid, err := loginMiMei(at)
 	if err != nil {
@@ -94,7 +94,7 @@ func (mimeiDriver) operations(t *testing.T, at target) (all []operation) {
 	add := func(name string, public bool, args []any) {
 		all = append(all, operation{fmt.Sprintf("%s%v", name, args), public, func(context.Context) (string, error) {
 			result, err := c.Call(name, args...)
-			// To those who may not know of a medium it does not exist.
+			// A medium appears not to exist to users who may not see it.
 			for _, refusal := range []error{mimei.ErrRight, mimei.ErrNotExist, mimei.ErrSession, mimei.ErrAuth} {
 				if errors.Is(err, refusal) {
 					err = denied(err)
@@ -106,7 +106,7 @@ func (mimeiDriver) operations(t *testing.T, at target) (all []operation) {
 	special := mimeiArguments(sid, at)
 	for _, name := range mimeiCalls(t, at) {
 		switch {
-		case name == "Logout" || name == "Register": // they would end the session, or add a user
+		case name == "Logout" || name == "Register": // They would end the session, or add a user.
 		case slices.Contains(mimeiPublic, name):
 			add(name, true, arguments(t, name, sid, ""))
 		case special[name] != nil:
@@ -163,8 +163,7 @@ func mimeiCalls(t *testing.T, at target) []string {
 	return list.Result
 }
 
-// arguments makes up those of a call by the types of the Go client's method. The first two
-// strings are given.
+// arguments invents a call's arguments from the types of the Go client's method. The first two strings are given.
 func arguments(t *testing.T, name string, first ...string) (args []any) {
 	method, ok := reflect.TypeFor[*mimei.Client]().MethodByName(name)
 	if !ok {
@@ -180,7 +179,7 @@ func arguments(t *testing.T, name string, first ...string) (args []any) {
 		case kind.Kind() == reflect.String && i <= len(first):
 			args = append(args, first[i-1])
 		case kind.Kind() == reflect.String, kind.Kind() == reflect.Interface:
-			args = append(args, "1") // also the number of a version
+			args = append(args, "1") // "1" is also a valid version number.
 		default:
 			args = append(args, reflect.Zero(kind).Interface())
 		}

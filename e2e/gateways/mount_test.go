@@ -61,7 +61,7 @@ func (c mountClient) get(context.Context) (string, error) {
 
 // endPause gives up a mount that waits for its server's next start, as its holder would after minutes.
 func (c mountClient) endPause(t *testing.T) {
-	busy, err := unix.Open(c.mount, unix.O_PATH|unix.O_CLOEXEC, 0) // so it stays in the tree
+	busy, err := unix.Open(c.mount, unix.O_PATH|unix.O_CLOEXEC, 0) // The open descriptor keeps the mount in the tree.
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,11 +75,11 @@ func (c mountClient) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	if _, err := c.root.Mounts.Unmount(ctx, &atollv1.UnmountRequest{Dir: c.mount, Force: true}); err != nil {
-		_ = syscall.Unmount(c.mount, syscall.MNT_DETACH) // the server has gone and left it
+		_ = syscall.Unmount(c.mount, syscall.MNT_DETACH) // The server has exited and left the mount behind.
 	}
 }
 
-// operations has the two ways to get a mount: from the server's machine and from another.
+// operations returns the two ways to get a mount: from the server's machine and from another.
 func (mountDriver) operations(_ *testing.T, at target) (all []operation) {
 	for _, name := range []string{at.medium, at.medium + "@1", at.own} {
 		all = append(all, operation{name: "mount " + name, try: func(ctx context.Context) (string, error) {

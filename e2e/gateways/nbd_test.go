@@ -16,8 +16,8 @@ import (
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 )
 
-// nbdDriver shows users' certificates. Permissions are checked during the handshake, so its
-// operations are the options; the commands need an open export.
+// nbdDriver presents users' certificates. Permissions are checked during the handshake, so its operations are the
+// options; the commands need an open export.
 type nbdDriver struct{}
 
 func (nbdDriver) traits() traits {
@@ -43,7 +43,7 @@ func (c nbdClient) get(ctx context.Context) (string, error) {
 
 func (c nbdClient) close() { _ = c.Close() }
 
-// The options and replies of the NBD protocol.
+// These are the options and replies of the NBD protocol.
 const (
 	optExportName = 1
 	optAbort      = 2
@@ -72,7 +72,7 @@ func greetNBD(ctx context.Context, at target) (*handshake, error) {
 	h := &handshake{conn}
 	_, err = io.ReadFull(h, make([]byte, 18))
 	if err == nil {
-		_, err = h.Write([]byte{0, 0, 0, 3}) // fixed newstyle, no zeroes
+		_, err = h.Write([]byte{0, 0, 0, 3}) // The flags are FIXED_NEWSTYLE and NO_ZEROES.
 	}
 	if err == nil {
 		_, _, err = h.option(optStartTLS, nil)
@@ -93,7 +93,7 @@ func (h *handshake) send(option uint32, data []byte) error {
 	return err
 }
 
-// option sends one and returns the type of its last reply and the data of all.
+// option sends an option and returns the type of its last reply and the data of all replies.
 func (h *handshake) option(option uint32, data []byte) (last uint32, replies string, err error) {
 	if err := h.send(option, data); err != nil {
 		return 0, "", err
@@ -127,7 +127,7 @@ func tryOption(ctx context.Context, at target, option uint32, export string) (st
 	defer h.Close()
 	var data []byte
 	switch option {
-	case optExportName: // its only refusal is to hang up
+	case optExportName: // The server can refuse this option only by hanging up.
 		if err := h.send(option, []byte(export)); err != nil {
 			return "", err
 		}
@@ -147,7 +147,7 @@ func tryOption(ctx context.Context, at target, option uint32, export string) (st
 	return replies, err
 }
 
-// operations has each option that names an export, with each form of name.
+// operations returns each option that names an export, with each form of name.
 func (nbdDriver) operations(t *testing.T, at target) (all []operation) {
 	withExport := []uint32{optExportName, optInfo, optGo, optListMeta, optSetMeta}
 	h, err := greetNBD(t.Context(), at)
@@ -163,7 +163,7 @@ func (nbdDriver) operations(t *testing.T, at target) (all []operation) {
 			t.Errorf("the server knows option %d and the driver does not (reply %#x, %v)", option, last, err)
 		}
 	}
-	var key string // of a volume that the other user may use
+	var key string // This is the key of a volume that the other user may use.
 	for _, url := range must(t, at.root.Volumes.GetVolume, &atollv1.GetVolumeRequest{Name: at.own}).Urls {
 		if address, err := nbd.ParseURI(url); err == nil && strings.Contains(address.Export, "@@") {
 			_, key, _ = strings.Cut(address.Export, "@@")
@@ -198,7 +198,7 @@ func (d nbdDriver) oversize(ctx context.Context, at target) error {
 	if err := binary.Write(h, binary.BigEndian, write); err != nil {
 		return err
 	}
-	_, _ = io.Copy(io.Discard, h) // until the server hangs up, with or without ending TLS first
+	_, _ = io.Copy(io.Discard, h) // This reads until the server hangs up, with or without ending TLS first.
 	return nil
 }
 

@@ -110,11 +110,11 @@ func (c *redisClient) get(context.Context) (string, error) {
 
 func (c *redisClient) close() { _ = c.conn.Close() }
 
-// redisCache returns a step for after each change of a database's primary. It checks that a client
-// which only waits has been told to empty its cache.
+// redisCache returns a step to run after each change of a database's primary. It checks that a client that is idle was
+// notified to empty its cache.
 func redisCache(t *testing.T, at target) func() {
 	if os.Getenv(entryProgram)+os.Getenv(primaryProgram) != "" || strings.Contains(flag.Lookup("test.run").Value.String(), "/") {
-		return func() {} // they may not track keys, or steps are left out
+		return func() {} // Other programs may not track keys, and -run may leave steps out.
 	}
 	c, err := dialRedis(t.Context(), at)
 	if err != nil {
@@ -153,8 +153,8 @@ var redisSessionCommands = strings.Fields(`acl auth bgsave client command config
 // redisTransferCommands use the selected database, although COMMAND gives them no such flag.
 var redisTransferCommands = strings.Fields(`migrate replicaof role slaveof sync`)
 
-// operations has each command that COMMAND lists, on the selected medium, and the other ways
-// to name a database. A client that has not logged in may not run any but those for that.
+// operations returns each command that COMMAND lists, on the selected medium, and the other ways to name a database. A
+// client that has not logged in may run only the login commands.
 func (redisDriver) operations(t *testing.T, at target) (all []operation) {
 	c, err := dialRedis(t.Context(), at)
 	if err != nil {
@@ -171,7 +171,7 @@ func (redisDriver) operations(t *testing.T, at target) (all []operation) {
 					break
 				}
 			}
-			_, _ = c.do("DISCARD") // fails outside a transaction
+			_, _ = c.do("DISCARD") // DISCARD fails outside a transaction.
 			_, _ = c.do("SELECT", "0")
 			return replies, err
 		}})
@@ -196,7 +196,7 @@ func (redisDriver) operations(t *testing.T, at target) (all []operation) {
 }
 
 type redisCommand struct {
-	args         []string // its name and as many arguments as it needs
+	args         []string // args holds the command's name and as many arguments as it needs.
 	usesDatabase bool
 }
 

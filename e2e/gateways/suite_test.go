@@ -48,7 +48,7 @@ type driver interface {
 }
 
 type traits struct {
-	kind string // of the media it serves: volume, fs or db
+	kind string // kind is the kind of media served: volume, fs or db.
 	// follows says that a client sees no error when the primary moves.
 	follows bool
 	// address returns where the gateway listens.
@@ -63,10 +63,10 @@ func apiAddress(s *server) string { return s.api }
 type target struct {
 	*server
 	user   user
-	owner  user // of the medium
+	owner  user // This user owns the medium.
 	medium string
-	own    string // a medium of the same kind that belongs to the other user
-	dir    string // for scratch files
+	own    string // own is a medium of the same kind that belongs to the other user.
+	dir    string // dir holds scratch files.
 }
 
 // client keeps one value in a medium.
@@ -98,9 +98,9 @@ type gateway struct {
 	driver
 	c           *cluster
 	medium, own string
-	client      client // nil while disconnected
+	client      client // client is nil while disconnected.
 	writes      int
-	value       string // the last that was acknowledged
+	value       string // value is the last acknowledged value.
 }
 
 func TestConformance(t *testing.T) {
@@ -111,7 +111,7 @@ func TestConformance(t *testing.T) {
 		all[name] = &gateway{driver: d, c: c, medium: c.owner.name + "/hidden-" + name, own: c.other.name + "/" + name}
 		t.Cleanup(all[name].disconnect)
 	}
-	// step runs fn for all gateways at once. Each step builds on the one before.
+	// step runs fn for all gateways concurrently. Each step builds on the one before.
 	step := func(name string, fn func(*gateway, *testing.T)) {
 		passed := t.Run(name, func(t *testing.T) {
 			var wg sync.WaitGroup
@@ -194,7 +194,7 @@ func (g *gateway) exchange(ctx context.Context, t *testing.T) (err error) {
 		if err != nil {
 			return fmt.Errorf("read: %w", err)
 		}
-		if got < g.value || got > valueOf(g.writes) { // a write that failed may have happened
+		if got < g.value || got > valueOf(g.writes) { // A write that failed may have happened.
 			t.Errorf("read %q after %q was acknowledged", got, g.value)
 		}
 	}
@@ -243,7 +243,7 @@ func (g *gateway) remoteMedium(t *testing.T) {
 	g.needClient(t)
 }
 
-// otherUsers tries every operation without the right to, at the primary and at another server.
+// otherUsers tries every operation without permission, at the primary and at another server.
 func (g *gateway) otherUsers(t *testing.T) {
 	c := g.c
 	for _, s := range []*server{c.entry, c.a} {
@@ -293,9 +293,9 @@ func (g *gateway) connections(t *testing.T) {
 	}
 	const excess = 4
 	b := g.c.b
-	g.c.flooding.Lock() // some gateways share a port
+	g.c.flooding.Lock() // Some gateways share a port.
 	defer g.c.flooding.Unlock()
-	var ended atomic.Int32 // refused or closed by the server
+	var ended atomic.Int32 // ended counts the connections that the server refused or closed.
 	var held []net.Conn
 	var readers sync.WaitGroup
 	release := func() {
@@ -367,7 +367,7 @@ func (g *gateway) connectIdle(t *testing.T, s *server) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = silent.Close() })
-	if g.value == "" { // skipped, or left out by -run
+	if g.value == "" { // The gateway was skipped, or left out by -run.
 		return
 	}
 	eventually(t, "read "+g.medium+" at server "+s.name, func(ctx context.Context) error {

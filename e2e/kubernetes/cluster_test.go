@@ -19,9 +19,9 @@ import (
 
 const (
 	chart       = "../../deploy/helm/atoll"
-	nodeAddress = "10.99.0.1" // of node.sh
+	nodeAddress = "10.99.0.1" // node.sh assigns this address.
 	proxyPort   = "8001"
-	namespace   = "atoll-system" // of the chart; workloads are in "default"
+	namespace   = "atoll-system" // The chart is installed here; workloads are in "default".
 	patience    = 10 * time.Minute
 )
 

@@ -18,9 +18,9 @@ import (
 // allPods is three servers, the controller and the node plugin.
 const allPods = 5
 
-// suite is what the steps hand on.
+// suite is the state that the steps share.
 type suite struct {
-	claims []claim // one of each class
+	claims []claim // claims has one claim of each class.
 	sums   map[string]string
 }
 
@@ -128,7 +128,7 @@ func checkChart(c cluster) {
 	c.check(err)
 	objects := strings.Split(manifests, "\n---\n")
 	known := slices.DeleteFunc(slices.Clone(objects), func(object string) bool { return strings.Contains(object, "kind: SnapshotMetadataService") })
-	if len(known) != len(objects)-1 || !strings.Contains(manifests, "csi-snapshot-metadata:") { // this cluster lacks its CRD
+	if len(known) != len(objects)-1 || !strings.Contains(manifests, "csi-snapshot-metadata:") { // This cluster lacks the CRD for snapshot metadata.
 		c.Errorf("no SnapshotMetadataService or no sidecar:\n%s", manifests)
 	}
 	c.run(strings.Join(known, "\n---\n"), "kubectl", "apply", "--dry-run=server", "-f", "-")
@@ -326,7 +326,7 @@ func (s *suite) expand(c cluster) {
 		s.claims[i].size = "3Gi"
 		c.kubectl("patch", "pvc", k.name, "-p", `{"spec": {"resources": {"requests": {"storage": "3Gi"}}}}`)
 	}
-	for _, k := range slices.Backward(s.claims) { // ext4 last
+	for _, k := range slices.Backward(s.claims) { // ext4 comes last.
 		if allowed, _ := unix.PrctlRetInt(unix.PR_CAPBSET_READ, unix.CAP_SYS_RESOURCE, 0, 0, 0); k.class == ext4 && allowed != 1 {
 			c.Log("without CAP_SYS_RESOURCE, ext4 grows only at its next mount")
 			volume := c.kubectl("get", "pvc", k.name, "-o", "jsonpath={.spec.volumeName}")
@@ -339,7 +339,7 @@ func (s *suite) expand(c cluster) {
 	}
 }
 
-// failures happen under a writer on each class, which must see no error and lose no block.
+// failures injects faults under a writer on each class, which must see no error and lose no block.
 func (s *suite) failures(c cluster) {
 	s.remount(c)
 	for _, k := range s.claims {
@@ -476,7 +476,7 @@ func nothingMounted() error {
 
 // noMedia reports what a cluster still stores.
 func noMedia(atoll func(...string) (string, error)) error {
-	_, _ = atoll("rmdir", "kubernetes/.snapshots") // the driver keeps this directory; if it is not empty, it is listed below
+	_, _ = atoll("rmdir", "kubernetes/.snapshots") // The driver keeps this directory; if it is not empty, it is listed below.
 	for _, command := range [][]string{{"ls", "-q", "kubernetes"}, {"trash", "ls", "-q"}} {
 		if out, err := atoll(command...); err != nil || out != "" {
 			return errors.Join(fmt.Errorf("atoll %s: %s", command, out), err)

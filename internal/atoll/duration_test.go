@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 	"time"
-	_ "time/tzdata" // the machine may have no zones
+	_ "time/tzdata" // The machine may have no zones.
 )
 
 func TestDurations(t *testing.T) {

@@ -33,7 +33,7 @@ type greedy struct{ size int64 }
 func (g *greedy) Used() int64    { return g.size }
 func (g *greedy) Resize(n int64) { g.size = n }
 
-// settle balances as after some collections, of which each finds the shares and other bytes.
+// settle rebalances the pool as after several garbage collections, each of which finds the shares plus other bytes.
 func settle(p *Pool, other int64) {
 	for range 8 {
 		u := usage{live: other, cycle: p.nextCycle}
@@ -64,7 +64,7 @@ func TestCachesGiveWay(t *testing.T) {
 	if c.Set(200 * mib); len(p.grew) != 1 {
 		t.Error("the pool does not hear of a large request")
 	}
-	p.balance(usage{}) // before any collection
+	p.balance(usage{}) // No garbage collection has run yet.
 	check("with a request", p.usable-272*mib)
 	c.Release()
 	settle(p, 72*mib)
@@ -73,7 +73,7 @@ func TestCachesGiveWay(t *testing.T) {
 	check("with more that no share counts", p.usable-400*mib)
 }
 
-// Requests give way when caches have nothing left to give, and go on when memory is back.
+// The limits of requests fall when caches cannot shrink further, and rise when memory is free again.
 func TestRequestsGiveWayLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := New(1 << 30)

@@ -29,7 +29,7 @@ func TestRecordsAreBounded(t *testing.T) {
 	_, err := c.MakeDirectory(ctx, "dir", long, false)
 	wantErr(t, err, atoll.ErrInvalid)
 
-	// A record from before the limits is above them.
+	// A record that was written before the limits existed may exceed them.
 	m := must(c.CreateMedium(ctx, disk))(t)
 	m.Props = map[string]string{"description": long}
 	m.Ancestors = slices.Repeat([]Ancestor{{Medium: 1}}, maxCloneDepth)

@@ -18,8 +18,8 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// TestStopped stops a process that holds a session (SIGSTOP) beyond its lease.
-// Woken up, it must find itself invalid at once, and fenced (C8).
+// TestStopped stops a process that holds a session (SIGSTOP) beyond its lease. Woken up, it must find itself invalid
+// immediately, and fenced (C8).
 func TestStopped(t *testing.T) {
 	tiertest.Standard(t)
 	dir := privateDir(t)
@@ -72,14 +72,14 @@ func TestStopped(t *testing.T) {
 	}
 	took := time.Since(start)
 	t.Logf("taken over after %v", took)
-	if took < (atoll.LeaseTTL-renewEvery)/2 { // the last renewal may have been late
+	if took < (atoll.LeaseTTL-renewEvery)/2 { // The last renewal may have been late.
 		t.Errorf("taken over after %v", took)
 	}
 	if err := cmd.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
 	got := <-lines
-	for got == "valid" { // said before it was stopped
+	for got == "valid" { // The child printed this before it was stopped.
 		got = <-lines
 	}
 	if got != "invalid fenced" {
@@ -90,7 +90,7 @@ func TestStopped(t *testing.T) {
 	}
 }
 
-// ownerChild owns the only medium until it notices that it does not.
+// ownerChild is the primary of the only medium until it notices that it has lost it.
 func ownerChild(socket string) {
 	fail := func(err error) {
 		if err != nil {
@@ -114,7 +114,7 @@ func ownerChild(socket string) {
 	for {
 		now := time.Now()
 		valid := s.Valid()
-		if now.Sub(last) > atoll.LeaseUse { // just woken up
+		if now.Sub(last) > atoll.LeaseUse { // The process has just been resumed.
 			_, err := c.SwapHead(ctx, h)
 			fmt.Println(map[bool]string{true: "valid", false: "invalid"}[valid],
 				map[bool]string{true: "fenced", false: fmt.Sprint(err)}[errors.Is(err, atoll.ErrFenced)])
@@ -125,7 +125,7 @@ func ownerChild(socket string) {
 	}
 }
 
-// BenchmarkSwapHead is the rate of segment rolls: one writer each of its medium.
+// BenchmarkSwapHead measures the rate of segment rolls, with one writer for each medium.
 func BenchmarkSwapHead(b *testing.B) {
 	s := startEtcd(b, kv.EtcdOptions{Dir: filepath.Join(privateDir(b), "etcd"), Name: "one"})
 	defer s.Close()

@@ -10,7 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/kv"
 )
 
-// replyLoser loses the reply to the next write, after it has run meanwhile.
+// replyLoser runs a function from meanwhile after the next write, and then drops the write's reply.
 type replyLoser struct {
 	KV
 	meanwhile chan func()
@@ -25,7 +25,7 @@ func (l replyLoser) Txn(ctx context.Context, t Txn) (TxnResult, error) {
 	return res, err
 }
 
-// The creator of a record knows it as its own, also if another server has changed it by the retry.
+// The creator of a record knows it as its own, even if another server has changed it by the retry.
 func TestCreationWithLostReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, ctx := kv.NewMemory(kv.MemoryOptions{}), testContext(t)

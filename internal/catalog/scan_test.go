@@ -14,8 +14,8 @@ import (
 // hooked is a KV whose transactions and ranges a test intercepts.
 type hooked struct {
 	KV
-	txn  func(Txn) error // before a transaction; an error is its result
-	page func(limit int) // before a range
+	txn  func(Txn) error // txn runs before a transaction, which fails with its error.
+	page func(limit int) // page runs before a range read.
 }
 
 func (h *hooked) Txn(ctx context.Context, t Txn) (TxnResult, error) {
@@ -65,7 +65,7 @@ func TestBackupIsPaged(t *testing.T) {
 			return nil
 		}
 		h.page(txn.Scan[0].Limit)
-		c.holdHistory(t.Context())() // another backup comes and goes
+		c.holdHistory(t.Context())() // Another backup comes and goes.
 		if !held() {
 			t.Error("the history is not held")
 		}

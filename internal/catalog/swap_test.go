@@ -7,7 +7,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
-// closedPair makes the media "a" and "b", as a session has had them.
+// closedPair creates the media "a" and "b" with the session as their primary, and returns them as SwapNames takes them.
 func closedPair(t *testing.T, p pair, s *Session) (a, b Closed) {
 	ma, ha := owned(t, p, s, "a")
 	mb, hb := owned(t, p, s, "b")
@@ -34,7 +34,7 @@ func catSwap(t *testing.T, p pair) {
 	if after := must(p.b.NameRevisions(p.ctx, names))(t); before[0] == 0 || after[0] <= before[0] || after[1] != 0 || after[2] <= before[2] {
 		t.Errorf("the revisions of %q were %v, and are %v", names, before, after)
 	}
-	wantErr(t, p.a.SwapNames(p.ctx, a, b), atoll.ErrConflict) // they have other names now
+	wantErr(t, p.a.SwapNames(p.ctx, a, b), atoll.ErrConflict) // The media have other names now.
 	a.Name, b.Name = "b", "a"
 	must(p.a.Acquire(p.ctx, b.ID, s))(t)
 	wantErr(t, p.a.SwapNames(p.ctx, a, b), atoll.ErrConflict)

@@ -23,7 +23,7 @@ func (r renewsAnything) KeepAlive(ctx context.Context, id LeaseID) error {
 type takeover struct {
 	*testing.T
 	store              *kv.Memory
-	cat                *Catalog // It is the successor's.
+	cat                *Catalog // cat is the successor's catalog.
 	primary, successor *Session
 	medium             Medium
 }

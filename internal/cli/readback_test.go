@@ -23,7 +23,7 @@ func TestPrintedValuesReadBack(t *testing.T) {
 			t.Fatalf("seed %d: %d is printed as %q, which reads as %d, %v", seed, want, printed, got, err)
 		}
 	}
-	// Of every magnitude, and often round.
+	// The numbers are of every magnitude, and often round.
 	number := func() int64 { return random.Int64N(1<<62) >> random.IntN(62) &^ (1<<random.IntN(41) - 1) }
 	for range 2000 {
 		size := number()
@@ -35,7 +35,7 @@ func TestPrintedValuesReadBack(t *testing.T) {
 				near(printed+"/s", limit.GetRate(), size, tolerance, err)
 			}
 		}
-		if printed := strconv.FormatInt(size, 10); size == 0 || len(printed) >= 9 { // as with --exact
+		if printed := strconv.FormatInt(size, 10); size == 0 || len(printed) >= 9 { // --exact prints sizes in this form.
 			got, err := client.ParseSize(printed)
 			near(printed, got, size, 0, err)
 		}

@@ -32,7 +32,7 @@ func TestProblems(t *testing.T) {
 		}
 	}
 	for want, edit := range map[string]func(*catalog.State){
-		"healthy": func(st *catalog.State) { // a node that has just registered is not full
+		"healthy": func(st *catalog.State) { // A node that has just registered is not full.
 			change(st, 4, func(n *catalog.Node) { n.Report = catalog.NodeReport{} })
 		},
 		"degraded replicas-not-spread": func(st *catalog.State) {
@@ -111,7 +111,7 @@ func TestShardsWithoutRedundancyAreUrgent(t *testing.T) {
 
 func TestRevisedPolicy(t *testing.T) {
 	st := cluster(3)
-	for id := range st.Nodes { // they joined an hour apart
+	for id := range st.Nodes { // The nodes joined an hour apart.
 		change(st, id, func(n *catalog.Node) { n.Created = noon.Add(time.Duration(id) * time.Hour) })
 	}
 	few, chosen := catalog.OriginFewNodes, catalog.OriginChosen

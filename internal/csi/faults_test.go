@@ -25,11 +25,11 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// cutter makes calls of which the driver dies after a number of changes, and repeats them.
+// cutter interrupts each call after a number of changes, as if the driver had died, and repeats it.
 type cutter struct {
 	*fixture
 	changes int64
-	cut     bool // some call had that many
+	cut     bool // cut says that some call made that many changes.
 }
 
 func cutAndRepeat[Q, R any](c *cutter, method func(context.Context, *Q, ...grpc.CallOption) (*R, error), request *Q) *R {
@@ -44,7 +44,7 @@ func cutAndRepeat[Q, R any](c *cutter, method func(context.Context, *Q, ...grpc.
 		case reads || left.Add(-1) > 0:
 			next.ServeHTTP(w, r)
 			return
-		default: // the change is made, but the driver does not hear of it
+		default: // The change is made, but the driver gets no reply.
 			next.ServeHTTP(httptest.NewRecorder(), r)
 		}
 		panic(http.ErrAbortHandler)
@@ -163,7 +163,7 @@ func TestHungCallDoesNotBlockVolume(t *testing.T) {
 	f.delete(other)
 	giveUp()
 	first.Wait()
-	for began := time.Now(); ; { // until the driver has noticed
+	for began := time.Now(); ; { // This repeats until the driver has noticed.
 		if _, err := f.DeleteVolume(f.ctx, request); status.Code(err) != codes.Aborted || time.Since(began) > patience {
 			f.check(err)
 			break

@@ -61,7 +61,7 @@ type fixture struct {
 	spec.SnapshotMetadataClient
 	t         *testing.T
 	ctx       context.Context
-	user      string // and its directory
+	user      string // user also names the user's directory.
 	cluster   *driver.Cluster
 	lostAfter time.Duration
 	// intercept, if set, gets the driver's requests, and passes them to next if it likes.

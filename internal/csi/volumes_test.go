@@ -92,7 +92,7 @@ func TestParameters(t *testing.T) {
 		"parameter iops":               with(blockClaim("x", mib), "iops=many"),
 		"parameter redundancy":         with(blockClaim("x", mib), "redundancy=3"),
 		"5 replicas need":              with(blockClaim("x", mib), "redundancy=replicas=5"),
-		"needs 6 nodes":                from(id, with(blockClaim("x", mib), "redundancy=ec=4+2")), // after the clone is made
+		"needs 6 nodes":                from(id, with(blockClaim("x", mib), "redundancy=ec=4+2")), // This fails after the clone is made.
 		"rate limits apply":            with(sharedClaim("x", mib), "iops=5"),
 		"as a block device":            with(blockClaim("x", mib), "kind=fs"),
 		"one node only":                multiNodeBlock,
@@ -209,7 +209,7 @@ func TestListings(t *testing.T) {
 		page := must(f.ListVolumes(f.ctx, r))(t)
 		for _, e := range page.Entries {
 			listed = append(listed, e.Volume.VolumeId)
-			f.delete(e.Volume.VolumeId) // the token stays valid
+			f.delete(e.Volume.VolumeId) // The token stays valid.
 		}
 		if r.StartingToken = page.NextToken; page.NextToken == "" {
 			break

@@ -63,7 +63,7 @@ func readDisk(ctx context.Context, file []byte, piped bool, want Format) ([]byte
 	}
 	disk, off := make([]byte, min(d.Size(), maxDisk)), int64(0)
 	listErr := d.Holes(ctx, 0, int64(len(disk)), func(n int64, hole bool) bool {
-		if !hole { // in two parts, so that one starts within a cluster
+		if !hole { // The range is read in two parts, so that one starts within a cluster.
 			err = errors.Join(d.ReadAt(ctx, disk[off:off+n/3], off), d.ReadAt(ctx, disk[off+n/3:off+n], off+n/3))
 		}
 		off += n
@@ -142,14 +142,14 @@ func TestReadsWhatRealProgramsWrite(t *testing.T) {
 	}
 }
 
-// A cut is refused. A qcow2 file may lose its padding, and must then still give the whole disk.
+// A truncated file is refused. A qcow2 file may lose its padding, and must then still give the whole disk.
 func TestTruncation(t *testing.T) {
 	want := sampleDisk(t)
 	for _, name := range samples {
 		file := sample(name)
 		for n := 2; n < len(file); n++ {
 			if n > 60 && n < len(file)-60 && n%37 != 0 && name != "disk.img.xz" {
-				continue // xz has boundaries between blocks
+				continue // Only xz is cut at every byte, because it has boundaries between blocks.
 			}
 			got, _, err := readDisk(t.Context(), file[:n], n%2 == 0, Format{})
 			padding := err == nil && strings.HasSuffix(name, ".qcow2") && bytes.Equal(got, want)
@@ -188,7 +188,7 @@ func TestDamagedCompression(t *testing.T) {
 func TestFinish(t *testing.T) {
 	file := sample("disk.img.gz")
 	for _, change := range []byte{0, 1} {
-		file[len(file)-6] ^= change // in the checksum
+		file[len(file)-6] ^= change // This byte is in the checksum.
 		in := must(Unpack(bytes.NewReader(file), int64(len(file))))
 		must(io.ReadFull(in, make([]byte, 100)))
 		if err := in.Finish(t.Context()); (err != nil) != (change != 0) || in.Consumed() != int64(len(file)) {
@@ -226,7 +226,7 @@ func TestRequestedFormat(t *testing.T) {
 	packed := compressed(Gzip, image)
 	for _, c := range []struct {
 		format     string
-		file, want []byte // want is nil for a refusal
+		file, want []byte // want is nil for a refusal.
 	}{
 		{"raw", image, image},
 		{"raw", packed, packed},

@@ -61,7 +61,7 @@ func TestDamagedQCOW2(t *testing.T) {
 	}
 	// What the disk does not depend on is not read.
 	file := slices.Clone(image)
-	be.PutUint32(file[60:], 1<<32-1) // snapshots
+	be.PutUint32(file[60:], 1<<32-1) // This field is the number of snapshots.
 	be.PutUint64(file[72:], featureDirty)
 	if got, _, err := readDisk(t.Context(), file, false, Format{}); err != nil || !bytes.Equal(got, sampleDisk(t)) {
 		t.Errorf("a dirty image with damaged snapshots: %v", err)
@@ -125,7 +125,7 @@ func TestTemporaryCopy(t *testing.T) {
 // patternDisk holds the byte 0xa5 in some ranges, and zeros elsewhere.
 type patternDisk struct {
 	size   int64
-	ranges [][2]int64 // offset and length
+	ranges [][2]int64 // Each range is an offset and a length.
 }
 
 func (d patternDisk) Size() int64 { return d.size }

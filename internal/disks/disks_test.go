@@ -20,7 +20,7 @@ import (
 // slowReports is a store that does not answer the first report of a node in time.
 type slowReports struct {
 	kv.KV
-	until  func() time.Time // begins to count when it is first called
+	until  func() time.Time // until returns the end of the delay, which starts at its first call.
 	stored atomic.Bool
 }
 

@@ -13,8 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/pki"
 )
 
-// The doctor says when it is time for another authority, whom its arrival waits for, and
-// which users have to get new certificates.
+// The doctor reports when the CA is due for rotation, whom a rotation waits for, and which users need new certificates.
 func TestJudgeAuthorities(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
@@ -54,8 +53,7 @@ func TestJudgeAuthorities(t *testing.T) {
 	}
 }
 
-// A server whose clock is far off is named, and by how much; how long the question took
-// counts for it.
+// A server whose clock is far off is reported with its offset. The request's round-trip time counts in its favour.
 func TestJudgeClocks(t *testing.T) {
 	t.Parallel()
 	now := time.Now()

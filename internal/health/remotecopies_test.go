@@ -55,7 +55,7 @@ func TestCopyProblems(t *testing.T) {
 func TestCopyMetrics(t *testing.T) {
 	st := stateWithCopies(
 		catalog.RemoteCopy{Name: "late", Interval: time.Minute, Last: catalog.GoodCopy{Time: copiedAt}},
-		catalog.RemoteCopy{Name: "twice", Last: catalog.GoodCopy{Time: copiedAt}}, // renamed a moment ago
+		catalog.RemoteCopy{Name: "twice", Last: catalog.GoodCopy{Time: copiedAt}}, // This medium was renamed a moment ago.
 		catalog.RemoteCopy{Name: "twice", Last: catalog.GoodCopy{Time: copiedAt.Add(50 * time.Minute)}},
 		catalog.RemoteCopy{Name: "new", Interval: time.Hour, Since: copiedAt},
 	)

@@ -61,7 +61,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(golden(f))
 	f.Add(Encode(nil))
 	f.Fuzz(func(t *testing.T, p []byte) {
-		if len(p) >= headerBytes { // to get past the checksum
+		if len(p) >= headerBytes { // A valid checksum lets the input reach the decoder.
 			p = bytes.Clone(p)
 			binary.LittleEndian.PutUint32(p[8:], checksum(p[12:]))
 		}

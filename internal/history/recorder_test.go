@@ -108,16 +108,16 @@ func wantWritten(t *testing.T, r *Recorder, want ...int64) {
 func TestServersComeAndGo(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster("a", "b")
-		c.publish("b", 1000) // before the recording
+		c.publish("b", 1000) // These bytes predate the recording.
 		r := start(t, c, tempFile(t))
 		c.publish("a", 5)
 		c.publish("b", 1002)
 		pass(1)
-		lost := c.processes["b"] // its session ends
+		lost := c.processes["b"] // Its session ends.
 		c.change(func() { delete(c.processes, "b") })
 		pass(1)
 		c.change(func() { c.processes["b"] = lost })
-		c.publish("b", 0) // the record of the next one is empty at first
+		c.publish("b", 0) // The next session's record is empty at first.
 		pass(1)
 		c.publish("b", 1005)
 		pass(1)
@@ -141,7 +141,7 @@ func TestLateSamplesShareWhatHappened(t *testing.T) {
 		}
 		outage(2, 10)
 		wantWritten(t, r, 3, 3, 4)
-		outage(20, 1000) // too long: a gap, and no peak
+		outage(20, 1000) // An outage this long leaves a gap, and no peak.
 		pass(1)
 		wantWritten(t, r, 3, 3, 4, 0)
 	})
@@ -164,7 +164,7 @@ func TestRestartAndGaps(t *testing.T) {
 		pass(1)
 		wantWritten(t, r, 1, 3)
 		c.peer = other
-		wantWritten(t, r, 1, 3) // it has just asked
+		wantWritten(t, r, 1, 3) // The recorder has just asked for a peer's history, and does not ask again yet.
 		pass(fillSteps)
 		wantWritten(t, r, 1, 2, 0, 0, 3, 0, 0, 0, 0, 0, 0)
 	})
@@ -212,7 +212,7 @@ func TestBadDisksDoNoHarm(t *testing.T) {
 		if err := store(path, Encode(nil), math.MaxInt64); !errors.Is(err, atoll.ErrNoSpace) {
 			t.Errorf("short of space: %v", err)
 		}
-		if err := os.Mkdir(path+".tmp", 0o700); err != nil { // the next write fails
+		if err := os.Mkdir(path+".tmp", 0o700); err != nil { // The next write fails.
 			t.Fatal(err)
 		}
 		r := start(t, c, path)

@@ -76,7 +76,7 @@ func TestMemberFallsSilent(t *testing.T) {
 		r := []*kv.Relay{a, b}[store.Endpoint()]
 		r.Freeze(true)
 		createVolume(t, c, fmt.Sprint("v", kept, lost))
-		second := openSession(t, c, "b") // seen by the watch
+		second := openSession(t, c, "b") // The watch reports this session.
 		for start := time.Now(); c.State().Processes[second.ID()].ID != second.ID(); time.Sleep(10 * time.Millisecond) {
 			if time.Since(start) > time.Minute {
 				t.Fatal("the watch does not go on")

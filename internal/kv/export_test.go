@@ -1,6 +1,6 @@
 package kv
 
-// For catalog_test.go, which is outside the package because catalog imports it.
+// These names are exported for catalog_test.go, which is outside the package because catalog imports kv.
 var (
 	CheckExternalEtcd = checkExternalEtcd
 	MustStartEtcd     = startEtcd

@@ -103,7 +103,7 @@ func TestHeldHistoryIsKept(t *testing.T) {
 	ctx, kv := testContext(t), s.KV()
 	for _, c := range []struct {
 		hold      Op
-		sixteenth int64 // of the quota in use
+		sixteenth int64 // This many sixteenths of the quota are in use.
 		kept      bool
 	}{{Op{Key: "/hold"}, 12, true}, {Op{Key: "/hold"}, 15, false}, {Op{Key: "/hold", Delete: true}, 12, false}} {
 		old := mustTxn(t, kv, Txn{Then: []Op{{Key: "/a"}}}).Rev
@@ -146,7 +146,7 @@ func TestLateMemberGetsSnapshot(t *testing.T) {
 	var writers sync.WaitGroup
 	for range 40 {
 		writers.Go(func() {
-			for done := 0; done < 10 && ctx.Err() == nil; { // an election loses writes
+			for done := 0; done < 10 && ctx.Err() == nil; { // An election loses writes.
 				try, cancel := context.WithTimeout(ctx, time.Second)
 				if _, err := members[0].KV().Txn(try, Txn{Then: []Op{{Key: "/a"}}}); err == nil {
 					done++
@@ -156,7 +156,7 @@ func TestLateMemberGetsSnapshot(t *testing.T) {
 		})
 	}
 	writers.Wait()
-	late := startEtcd(t, opts[2]) // returns when it has caught up
+	late := startEtcd(t, opts[2]) // This returns when the member has caught up.
 	defer late.Close()
 	senders := []string{fmt.Sprintf("%x", members[0].ID()), fmt.Sprintf("%x", members[1].ID())}
 	for _, family := range must(prometheus.DefaultGatherer.Gather())(t) {
@@ -169,8 +169,8 @@ func TestLateMemberGetsSnapshot(t *testing.T) {
 	t.Error("the member was sent the log")
 }
 
-// An etcd that wants a client certificate and a password. open starts a user of
-// the store, which writes one name when it is called.
+// checkExternalEtcd tests an etcd that requires a client certificate and a password. open starts a user of the store,
+// which writes one name when it is called.
 func checkExternalEtcd(t *testing.T, open func(KV) (write func())) {
 	t.Parallel()
 	ctx, dir, addr := testContext(t), privateDir(t), freeAddr(t)
@@ -211,7 +211,7 @@ func checkExternalEtcd(t *testing.T, open func(KV) (write func())) {
 	// Only the settings are looked at; nothing is dialed.
 	wantErr(t, ExternalEtcd{Endpoints: []string{"etcd.invalid:2379"}, User: "a", Password: "b"}.check(false), atoll.ErrInvalid)
 
-	kv := must(good.Dial(ctx, log))(t) // its first endpoint is down
+	kv := must(good.Dial(ctx, log))(t) // Its first endpoint is down.
 	defer kv.Close()
 	write := open(kv)
 	wantErr(t, kv.compact(ctx, 1), atoll.ErrDenied)

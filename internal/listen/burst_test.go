@@ -13,7 +13,7 @@ func TestBurstOfConnections(t *testing.T) {
 	for i := range clients {
 		clients[i] = dial(t, m)
 	}
-	giveUp := time.AfterFunc(2*clientHandshakeTimeout, func() { _ = m.Close() }) // by then the others are closed
+	giveUp := time.AfterFunc(2*clientHandshakeTimeout, func() { _ = m.Close() }) // By then the others are closed.
 	defer giveUp.Stop()
 	for i := len(clients) - 1; i >= 0; i-- {
 		if _, err := clients[i].Write([]byte("G")); err != nil {

@@ -120,7 +120,8 @@ func TestCloseEndsHandshakes(t *testing.T) {
 	}
 }
 
-// At the limit a new client replaces an idle one or an unauthenticated one, and is told why if all are busy users.
+// At the limit a new client replaces an idle one or an unauthenticated one, and is refused with the reason if all are
+// busy and authenticated.
 func TestHTTPLimit(t *testing.T) {
 	l := listener(t, HTTP, Policy{}, 2)
 	idle, busy, release := make(chan struct{}, 10), make(chan struct{}), make(chan struct{})

@@ -16,7 +16,7 @@ const testMemory = 16 << 20
 
 var errStopped = errors.New("stopped")
 
-// limitedState returns a state that is stopped after so many checks for an interrupt.
+// limitedState returns a state that is stopped after a given number of checks for an interrupt.
 func limitedState(steps int) *lua.State {
 	var always atomic.Bool
 	always.Store(true)

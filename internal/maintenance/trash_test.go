@@ -22,8 +22,8 @@ func TestOldestIsPurgedEarly(t *testing.T) {
 	}
 }
 
-// Room is scarce only when it has been for a while, and nothing is being deleted:
-// nodes tell late what a deletion has freed.
+// Space counts as scarce only after a while, and only if nothing is being deleted, because nodes report freed space
+// late.
 func TestScarcity(t *testing.T) {
 	var c Scarcity
 	now := time.Now()
@@ -34,8 +34,8 @@ func TestScarcity(t *testing.T) {
 		want     bool
 	}{
 		{0, 0.75, false, false}, {time.Hour, 0.95, false, false}, {9 * time.Second, 0.94, false, false}, {time.Second, 0.94, false, true},
-		{time.Second, 0.99, true, false},  // the first one is on its way
-		{time.Second, 0.95, false, false}, // gone, and not reported yet
+		{time.Second, 0.99, true, false},  // The first deletion is in progress.
+		{time.Second, 0.95, false, false}, // The deletion is done, but the nodes have not reported it.
 		{time.Second, 0.75, false, false}, {9 * time.Second, 0.95, false, false}, {time.Second, 0.93, false, false},
 		{time.Second, 0.95, false, false}, {10 * time.Second, 0.95, false, true},
 	} {

@@ -29,7 +29,7 @@ import (
 
 // Every test on a mediumtest.Cluster also fails if a key stream is used twice.
 
-// encrypted runs a test on a cluster whose owners have a key.
+// encrypted runs a test on a cluster whose primaries have a key.
 func encrypted(t *testing.T, nodes int, fn func(t *testing.T, c *mediumtest.Cluster)) {
 	t.Helper()
 	inBubble(t, nodes, func(t *testing.T, c *mediumtest.Cluster) {
@@ -64,7 +64,7 @@ func TestDisksShowNoContents(t *testing.T) {
 		k := openToy(t, o, rec.ID)
 		plain := block(0x6d61726b6572, 77)
 		sums := map[uint32]bool{}
-		for range 40 { // over several segments
+		for range 40 { // The writes span several segments.
 			must(t, k.put(0x6d61726b6572, 77))
 			at, sum := k.at[0x6d61726b6572], make([]uint32, 1)
 			must(t, k.m.ReadSums(t.Context(), at.Ordinal(), at.Block(), make([]byte, atoll.BlockSize), sum))
@@ -85,7 +85,7 @@ func TestDisksShowNoContents(t *testing.T) {
 				t.Errorf("%s is in %v", what, files)
 			}
 		}
-		if len(c.Holding([]byte(`"name":"toy"`))) == 0 { // as SECURITY.md says; and the search works
+		if len(c.Holding([]byte(`"name":"toy"`))) == 0 { // Names stay visible, as SECURITY.md says. This also shows that the search works.
 			t.Error("no note names the medium")
 		}
 		openToy(t, o, rec.ID).check(t, map[uint64]uint64{0x6d61726b6572: 77})
@@ -129,7 +129,7 @@ func TestMixedBatches(t *testing.T) {
 		o := c.Owner("a")
 		m := o.Open(o.Create("toy", 256).ID)
 		entries := make([]stream.Entry, 30)
-		for i := range entries { // they wait for the first segment together
+		for i := range entries { // The entries wait for the first segment together.
 			e := &entries[i]
 			e.Verbatim = i%4 == 1
 			for part := range i % 3 {
@@ -241,7 +241,7 @@ func TestNoSilentPlaintext(t *testing.T) {
 		}
 		must(t, gateway.SetKeys(ctx, o.Keys.IDs()))
 		time.Sleep(time.Second)
-		must(t, stale.Catalog.Close()) // it does not hear of what follows
+		must(t, stale.Catalog.Close()) // This process misses the changes that follow.
 		made, err := medium.Create(ctx, o.Options(), rec)
 		if err != nil || !made.Encrypted() || made.Plaintext {
 			t.Errorf("%+v, %v", made, err)
@@ -297,7 +297,7 @@ func TestInterruptedRotation(t *testing.T) {
 			}
 			_, err = o.Catalog.FinishRotation(ctx, both)
 			must(t, err)
-			must(t, k.m.Update(ctx, func(m *catalog.Medium) { m.Owner = "ann" })) // its primary brings no old key back
+			must(t, k.m.Update(ctx, func(m *catalog.Medium) { m.Owner = "ann" })) // Its primary brings no old key back.
 			must(t, k.put(0, 1))
 			k.close(t)
 			for _, id := range ids {
@@ -319,7 +319,7 @@ func TestInterruptedRotation(t *testing.T) {
 	}
 }
 
-// The nodes alone tell a medium's key and salts, also if it got the key later and crashed.
+// A medium's key and salts can be recovered from the nodes alone, even if it got the key later and crashed.
 func TestFindRecoversKeyAndSalts(t *testing.T) {
 	for _, puts := range []uint64{1, 30} {
 		inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {

@@ -33,5 +33,5 @@ func TestEncryptedFormats(t *testing.T) {
 	}
 }
 
-// Rewriting reports whether the files in testdata are to be written anew.
+// Rewriting reports whether the files in testdata are to be regenerated.
 func Rewriting() bool { return *rewrite }

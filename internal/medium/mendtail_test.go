@@ -12,8 +12,8 @@ import (
 	"github.com/atollstore/atoll/internal/wire"
 )
 
-// A copy that missed its seal has a tail that no other copy has. Damage there is none of the
-// medium's, neither for a scrub nor for a check.
+// A replica that missed its seal has a tail that no other replica has. Neither a scrub nor a check counts damage there
+// as damage to the medium.
 func TestDamagePastTheSealedEnd(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
 		ctx, ids, o := context.Background(), c.IDs(), c.Owner("one")

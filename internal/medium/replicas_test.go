@@ -15,7 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/wire"
 )
 
-// A segment that is registered without an answer leaves the head, also if no other follows.
+// A segment that is registered without an answer leaves the head, even if no other follows.
 func TestUnansweredRegistration(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
 		o := c.Owner("a")
@@ -25,7 +25,7 @@ func TestUnansweredRegistration(t *testing.T) {
 			t.Fatal(err)
 		}
 		head := func() catalog.Head {
-			time.Sleep(2 * time.Minute) // until idle segments are sealed
+			time.Sleep(2 * time.Minute) // This lets idle segments be sealed.
 			h, err := o.Options().Catalog.Head(t.Context(), rec.ID)
 			if err != nil {
 				t.Fatal(err)
@@ -47,8 +47,8 @@ func TestUnansweredRegistration(t *testing.T) {
 	})
 }
 
-// When two replicas fail at once, the writer notices only the first. The other is sealed later too,
-// for repair copies nothing else.
+// When two replicas fail together, the writer notices only the first. The other is sealed later too, because repair
+// copies only sealed replicas.
 func TestReplicaThatMissedItsSeal(t *testing.T) {
 	inBubble(t, 6, func(t *testing.T, c *mediumtest.Cluster) {
 		o := c.Owner("a")
@@ -57,7 +57,7 @@ func TestReplicaThatMissedItsSeal(t *testing.T) {
 			t.Fatal(err)
 		}
 		copies := func() []stream.Copy {
-			list, _ := o.Nodes.List(t.Context(), k.m.Info().ID) // an error says that a node is down
+			list, _ := o.Nodes.List(t.Context(), k.m.Info().ID) // An error says that a node is down.
 			return list
 		}
 		written := slices.DeleteFunc(copies(), func(c stream.Copy) bool { return c.Length == 0 })
@@ -79,7 +79,7 @@ func TestReplicaThatMissedItsSeal(t *testing.T) {
 	})
 }
 
-// What a removed node held is for repair to replace, and no damage of the medium.
+// Repair replaces what a removed node held, so a check does not report it as damage.
 func TestCheckIgnoresRemovedNode(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
 		o := c.Owner("a")
@@ -106,7 +106,7 @@ func TestCheckIgnoresRemovedNode(t *testing.T) {
 	})
 }
 
-// A coded segment that is registered without an answer leaves the head, also if nothing more is encoded.
+// A coded segment that is registered without an answer leaves the head, even if nothing more is encoded.
 func TestUnansweredCodedSegment(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
 		o := c.Owner("a")

@@ -25,7 +25,7 @@ func TestBallast(t *testing.T) {
 		open := func() *Node {
 			return openNode(t, others{d, size}, func(o *Options) { o.NoPrewrite = false })
 		}
-		leave(size / 5) // too little for slots
+		leave(size / 5) // This is too little for slots.
 		n := open()
 		wantWhole := func() {
 			t.Helper()
@@ -46,7 +46,7 @@ func TestBallast(t *testing.T) {
 			must(t, newWriter(testSeg(i), 1).append(n, 8))
 			must(t, n.Delete(bg(), testSeg(i), 1))
 		}
-		for i := 100; i < 100+2*statesTail; i++ { // the states file is rewritten on the way
+		for i := 100; i < 100+2*statesTail; i++ { // The states file is rewritten on the way.
 			leave(0)
 			must(t, n.Delete(bg(), testSeg(i), 1))
 		}
@@ -76,7 +76,7 @@ func TestBallastIsKeptToTheEnd(t *testing.T) {
 	})
 }
 
-// others is a disk of which other programs take what it does not have.
+// others simulates a larger disk, whose additional space other programs have filled.
 type others struct {
 	host.FS
 	size int64

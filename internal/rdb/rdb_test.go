@@ -254,7 +254,7 @@ func TestHugeKeysPassInParts(t *testing.T) {
 	}
 }
 
-// What the Writer makes of a stream is read back, also when its consumers need several passes.
+// What the Writer makes of a stream is read back, even when its consumers need several passes.
 func TestStreamWithManyPendingEntries(t *testing.T) {
 	const pending = 3 * gatheredIDs
 	names := [][]byte{[]byte("a"), []byte("b"), []byte("c"), []byte("d")}

@@ -54,7 +54,7 @@ func (c *cluster) locked(fn func()) {
 	fn()
 }
 
-// dial fences earlier connections only when it is told that it must.
+// dial fences earlier connections only when the caller asks for it.
 func (c *cluster) dial(_ context.Context, unanswered bool) (Link, error) {
 	c.Lock()
 	defer c.Unlock()
@@ -118,7 +118,7 @@ func (f *fakeConn) latency() time.Duration {
 	return time.Duration(1 + f.c.rng.Int64N(int64(10*time.Millisecond)))
 }
 
-// call runs a request at the primary, also if its caller has gone meanwhile.
+// call runs a request at the primary, even if its caller has gone meanwhile.
 func (f *fakeConn) call(ctx context.Context, request func() error) error {
 	select {
 	case <-f.done:

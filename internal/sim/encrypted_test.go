@@ -11,13 +11,13 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// encryption says whether the volume of a run is encrypted. Those who repair never have a key.
+// encryption says whether the volume of a run is encrypted. Repair workers never have a key.
 type encryption int
 
 const (
 	unencrypted encryption = iota
 	fromTheStart
-	midway // its primaries encrypt it, during the faults
+	midway // Its primaries encrypt it, during the faults.
 )
 
 func (w *world) keysIf(wanted bool) *crypt.Keyring {

@@ -10,7 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
-// How an entry ends that is on its way when the lease is in doubt, or the process stopped.
+// TestOutage checks how an entry in flight ends when the lease is unconfirmed or the process is stopped.
 func TestOutage(t *testing.T) {
 	for _, c := range []struct {
 		name             string
@@ -43,7 +43,7 @@ func TestOutage(t *testing.T) {
 					t.Fatal(err)
 				}
 				synctest.Wait()
-				if c.stopped { // its clock jumps
+				if c.stopped { // A stopped process sees its clock jump.
 					w.turn.Lock()
 					w.start = w.start.Add(-c.lasts)
 					w.turn.Unlock()

@@ -35,7 +35,7 @@ func TestLateNodesStillGetReplicas(t *testing.T) {
 	})
 }
 
-// A node that hangs does not fail writes, however patient the writer has become.
+// A node that hangs does not fail writes, however long the writer's timeout has become.
 func TestWritesGoOnWithOneReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 2)
@@ -57,7 +57,7 @@ func TestNextSegmentMakesWayForRepair(t *testing.T) {
 		w := c.writer(nil)
 		defer mustClose(t, w)
 		members, _ := c.view.Members(mustAppend(t, w, 1, 1).Seg())
-		c.view.Suspect(members[0], atoll.ErrTimeout) // so the next one goes elsewhere
+		c.view.Suspect(members[0], atoll.ErrTimeout) // This sends the next segment to other nodes.
 		mustAppend(t, w, 2, 64)
 		synctest.Wait()
 		open := c.open()

@@ -7,7 +7,7 @@ import (
 )
 
 func TestSegmentSize(t *testing.T) {
-	const most, total = 2064, 2000 << 20 // users leave 100 MiB, so 800 blocks may lie in a reserve
+	const most, total = 2064, 2000 << 20 // Users leave 100 MiB, so 800 blocks may lie in a reserve.
 	for name, c := range map[string]struct {
 		need  demand
 		free  int64

@@ -9,8 +9,8 @@ import (
 func TestSpaceEstimate(t *testing.T) {
 	for _, c := range []struct {
 		name         string
-		taken        int64         // of 100
-		asked        time.Duration // after that
+		taken        int64         // The segment takes this many of 100 free bytes.
+		asked        time.Duration // The node is polled this much later.
 		answer, want int64
 	}{
 		{"not made yet", 10, 0, 100, 90},

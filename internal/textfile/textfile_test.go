@@ -60,7 +60,7 @@ func TestSecretsAsSaved(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// The second is what earlier releases read, and may have set.
+			// The second form is what earlier releases read, and may have set.
 			for _, right := range []string{secret, strings.TrimRight(saved, "\r\n")} {
 				if got, err := p.Try(accepts(right)); got != right || err != nil {
 					t.Errorf("password in %q: %q, %v; want %q", saved, got, err, right)
@@ -105,7 +105,7 @@ func TestReadNewPassword(t *testing.T) {
 	for typed, want := range map[string]string{"pw\n": "pw", "\npw\n": "pw", "# pw\n": "# pw", "#pw\n": "#pw", "\"pw\" \n": `"pw" `, "\n": ""} {
 		for _, saved := range savedForms(typed) {
 			if saved == "\rpw\r" {
-				continue // a lone CR can be part of a new password
+				continue // A lone CR can be part of a new password.
 			}
 			if got, err := ReadNewPassword(strings.NewReader(saved)); got != want || err != nil {
 				t.Errorf("%q: %q, %v; want %q", saved, got, err, want)

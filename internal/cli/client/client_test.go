@@ -101,8 +101,7 @@ func TestJSONNumbers(t *testing.T) {
 	}
 }
 
-// Without a terminal progress is a line now and then, on standard error only,
-// and none when told so.
+// Without a terminal progress is a line now and then, on standard error only, and none when it is turned off.
 func TestProgress(t *testing.T) {
 	var b strings.Builder
 	app := &App{Err: &b}

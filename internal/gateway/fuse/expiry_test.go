@@ -66,7 +66,7 @@ func TestCacheEndsWithLease(t *testing.T) {
 	wantAnswers(t, calls, false)
 }
 
-// When a change returns, a kernel that could not hear of it has nothing left to answer from.
+// When a change returns, a kernel that could not be notified has nothing cached to answer from.
 func TestChangeOutwaitsUnreachableCache(t *testing.T) {
 	tiertest.Standard(t)
 	for name, fault := range map[string]func(*moving){

@@ -84,7 +84,7 @@ func (d deaf) Read(p []byte) (int, error) {
 	}
 }
 
-// A mount that is to pause while its primary hangs goes on with its journal.
+// A mount that is to pause while its primary hangs recovers from its journal.
 func TestPauseWithoutAnswer(t *testing.T) {
 	tiertest.Extended(t)
 	c := newCrashing(t, false)
@@ -152,7 +152,7 @@ func TestPauseBreaksOff(t *testing.T) {
 	}
 }
 
-// A request that fails because the file system has ended waits for the next opening.
+// A request that fails because the file system has ended waits until it is opened again.
 func TestRequestOutlivesFileSystem(t *testing.T) {
 	c := newCrashing(t, false)
 	s := startScript(t, c.Dir())

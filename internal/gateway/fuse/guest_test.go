@@ -139,7 +139,7 @@ func TestGuestSendsNonsense(t *testing.T) {
 	}
 }
 
-// Only so many requests wait for a lock, and they end with their connection.
+// A limited number of requests wait for a lock, and they end with their connection.
 func TestGuestWaitsForLocks(t *testing.T) {
 	f, _ := mounted(t)
 	c := f.Attach(fs.ClientOptions{})
@@ -182,7 +182,7 @@ func TestGuestLocksInVersions(t *testing.T) {
 	}
 }
 
-// FuzzScreen has screen look at any message that pass hands on.
+// FuzzScreen calls screen with any message that pass accepts.
 func FuzzScreen(f *testing.F) {
 	f.Add(message(opIoctl, 4, 0, 0, 0, 0, 0, 0, 0, 0))
 	f.Add(message(opInterrupt, 5, 4, 0))

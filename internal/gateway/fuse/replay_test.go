@@ -254,7 +254,7 @@ func TestReplayAppliesOnce(t *testing.T) {
 	}
 }
 
-// Unlinked files and locks come back, also if the mount resumes at the primary itself.
+// Unlinked files and locks come back, even if the mount resumes at the primary itself.
 func TestRecoverFilesAndLocks(t *testing.T) {
 	c := newCrashing(t, false)
 	s := startScript(t, c.Dir())

@@ -206,7 +206,7 @@ func TestAppendAfterLostAnswer(t *testing.T) {
 	s.says("cat log", "one two")
 }
 
-// A plain user's journal gives no right that its requests would not have.
+// A plain user's journal gives no permission that its requests would not have.
 func TestGuestJournalIsScreened(t *testing.T) {
 	for what, forge := range map[string]func(*ticket, []*entry){
 		"a set-ID file": func(_ *ticket, list []*entry) {
@@ -253,10 +253,10 @@ func TestMountDuringRecovery(t *testing.T) {
 	go func() {
 		o := Options{}
 		o.defaults("")
-		next, _ := newResponder(c.p.f, o, link{}, nil) // only a ticket can be refused
+		next, _ := newResponder(c.p.f, o, link{}, nil) // Only a ticket can be refused.
 		mounted <- next
 	}()
-	time.Sleep(50 * time.Millisecond) // if it is not waiting by then, less is tested
+	time.Sleep(50 * time.Millisecond) // If the mount is not waiting by then, the test covers less.
 	_, err := c.paused.journal.replay(s.recovery, nil)
 	no(t, err)
 	next := <-mounted

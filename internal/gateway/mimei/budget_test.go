@@ -218,7 +218,7 @@ func (l pipeListener) Accept() (net.Conn, error) {
 func (l pipeListener) Close() error   { close(l); return nil }
 func (l pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
 
-// A client that pauses within a request, or takes no reply, is given up when others wait.
+// A client that pauses within a request, or takes no reply, is disconnected when others wait.
 func TestStalledClientGivesWay(t *testing.T) {
 	tiertest.Standard(t)
 	large := strings.Repeat("x", 1<<20)
@@ -249,7 +249,7 @@ func TestStalledClientGivesWay(t *testing.T) {
 			go web.Serve(l)
 			defer web.Close()
 			client, server := net.Pipe()
-			defer time.Sleep(time.Second) // net/http lingers after an unread body
+			defer time.Sleep(time.Second) // net/http lingers after an unread body.
 			defer client.Close()
 			l <- server
 			stall(t, client)

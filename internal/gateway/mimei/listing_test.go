@@ -11,7 +11,7 @@ import (
 	"github.com/atollstore/atoll/mimei"
 )
 
-// directory has so many entries, which it lists in another order than that of their names.
+// directory has a given number of entries, which it lists in another order than that of their names.
 type directory struct {
 	Files
 	n int

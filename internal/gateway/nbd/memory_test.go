@@ -84,7 +84,7 @@ func TestRequestsWaitForMemory(t *testing.T) {
 	})
 }
 
-// The largest request passes a smaller share, also when a client holds that and takes no replies.
+// The largest request passes a smaller share, even when a client holds that and takes no replies.
 func TestStalledClientGivesWay(t *testing.T) {
 	tiertest.Standard(t)
 	synctest.Test(t, func(t *testing.T) {

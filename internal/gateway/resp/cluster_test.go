@@ -33,7 +33,7 @@ type cluster struct {
 	changed chan struct{}
 	conns   []net.Conn      // These are the connections between servers.
 	next    *resp.Elsewhere // The next lookup returns this server as the primary.
-	gate    chan struct{}   // if set, connecting to the primary waits for it
+	gate    chan struct{}   // If gate is set, connecting to the primary waits for it.
 }
 
 func startCluster(t *testing.T, servers int) *cluster {
@@ -53,7 +53,7 @@ func (c *cluster) listen() (net.Listener, *resp.Elsewhere) {
 		c.t.Fatal(err)
 	}
 	return tls.NewListener(ln, c.tls), &resp.Elsewhere{Connect: func(ctx context.Context) (net.Conn, error) {
-		d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // this test is not of TLS
+		d := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // This test is not about TLS.
 		conn, err := d.DialContext(ctx, "tcp", ln.Addr().String())
 		if err == nil {
 			c.mu.Lock()

@@ -148,7 +148,7 @@ func TestExpiredFieldsAreAnnounced(t *testing.T) {
 	if push := cache.reply(false); push != "[invalidate [h]]" {
 		t.Errorf("the cache is told %s", push)
 	}
-	o.now.Add(5) // only the sweeper looks
+	o.now.Add(5) // Only the sweeper sees the new time.
 	for _, want := range strings.Fields("hset hexpire hpersist hdel hexpire hexpired hexpired del") {
 		if have := events.reply(false); have != "[message __keyspace@0__:h "+want+"]" {
 			t.Fatalf("%s, want %s", have, want)

@@ -103,8 +103,8 @@ func TestNoSpaceAfterOpening(t *testing.T) {
 	}
 }
 
-// Replies that wait while a later request of the pipeline leaves the loop are taken back too,
-// and subscribers hear nothing of a change that was lost.
+// Replies that wait while a later request of the pipeline leaves the loop are retracted too, and subscribers get no
+// message about a change that was lost.
 func TestLostChangeIsNeverShown(t *testing.T) {
 	tiertest.Standard(t)
 	s := startScarce(t)

@@ -159,7 +159,7 @@ func TestInfoOpensDatabases(t *testing.T) {
 	all.server.Idle()
 	c.wantInfo("databases_unknown:1\ndb2:keys=1,expires=1", "db", "databases")
 
-	// That db0 was not there for INFO does not hold for the next read.
+	// The next read finds db0, although it was missing when INFO ran.
 	made, err := all.open(t.Context(), "", "db0", true)
 	if err != nil {
 		t.Fatal(err)

@@ -52,7 +52,7 @@ func (g *luaGenerator) pick(list ...string) string { return list[g.IntN(len(list
 // word picks one of the alternatives between spaces.
 func (g *luaGenerator) word(list string) string { return g.pick(strings.Fields(list)...) }
 
-// several joins between least and most results of part.
+// several joins a random number of results of part, within the given bounds.
 func (g *luaGenerator) several(least, most int, separator string, part func() string) string {
 	parts := make([]string, least+g.IntN(most-least+1))
 	for i := range parts {
@@ -167,7 +167,7 @@ func (g *luaGenerator) libraryCalls() string {
 		if g.IntN(3) == 0 {
 			kinds = (kinds + "v")[:g.IntN(len(kinds)+2)]
 		}
-		if name == "pcall" && kinds == "" { // Redis calls what happens to be below on its stack
+		if name == "pcall" && kinds == "" { // Redis calls what happens to be below on its stack.
 			kinds = "v"
 		}
 		values, names := []string{"0"}, []string{}

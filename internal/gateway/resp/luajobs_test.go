@@ -165,7 +165,7 @@ func TestScriptOutlivesItsClient(t *testing.T) {
 	other.want("done", "GET", "k")
 }
 
-// Databases that do not exist are apart too.
+// Databases that do not exist are isolated from each other too.
 func TestScriptOnMissingDatabase(t *testing.T) {
 	addr, s := patientServer(t, resp.Options{})
 	runner, other := dial(t, addr), dial(t, addr)
@@ -230,7 +230,7 @@ func TestKillOfUsers(t *testing.T) {
 	root, alice, bob := login("root"), login("alice"), login("bob")
 	root.want("+OK", "CONFIG", "SET", "lua-time-limit", "3600000")
 	alice.send("EVAL", spin, "0")
-	// The wrong command tells whether a script runs, and leaves it alone.
+	// The wrong command reveals whether a script runs, and leaves it alone.
 	awaitCondition(t, "the script", func() bool { return strings.HasPrefix(root.do("FUNCTION", "KILL"), "-BUSY") })
 	bob.want("-NOTBUSY No scripts in execution right now.", "SCRIPT", "KILL")
 	root.want("+OK", "SCRIPT", "KILL")

@@ -139,7 +139,7 @@ func TestRoundTripsThroughRealServers(t *testing.T) {
 	})
 }
 
-// changes are commands that a server records in other words, or whose effect depends on time.
+// changes are commands that a server records as different commands, or whose effect depends on time.
 const changes = `SET brief 1 PX 600000
 	EXPIRE list:many 100000
 	SPOP set:table 3
@@ -301,7 +301,7 @@ func TestRestore(t *testing.T) {
 	o.Want("-ERR DUMP payload version or checksum are wrong", "RESTORE", "k", "0", strings.Replace(set("a", "b"), "a", "c", 1), "REPLACE")
 	o.Want("-ERR Bad data format", "RESTORE", "k", "0", set("a", "a"), "REPLACE")
 	o.Want("-ERR Bad data format", "RESTORE", "k", "0", set("a"), "REPLACE")
-	consumer := rdb.ConsumerValue{Name: make([]byte, 1<<20), Pending: 100} // each pending entry stores the name
+	consumer := rdb.ConsumerValue{Name: make([]byte, 1<<20), Pending: 100} // Each pending entry stores the name.
 	vast := rdb.AppendPayload(nil, rdb.Stream, func(w *rdb.Writer) {
 		pending := func(yield func(rdb.Delivery) bool) {
 			for i := uint64(0); i < 100 && yield(rdb.Delivery{ID: rdb.ID{Ms: i}, Consumer: consumer.Name}); i++ {
@@ -471,7 +471,7 @@ func TestReplicaOf(t *testing.T) {
 		source.Run("INCR counter")
 		caughtUp(source)
 		source.Run("CLIENT KILL TYPE replica\nINCR counter\n" + changes + "\n" + withoutTimes + "\nSELECT 5\nDEL elsewhere\nSELECT 0")
-		source.Run("PEXPIREAT brief 4102444800000\nPEXPIREAT list:many 4102444800000") // Redis 6 sends times as it got them
+		source.Run("PEXPIREAT brief 4102444800000\nPEXPIREAT list:many 4102444800000") // Redis 6 sends times as it got them.
 		caughtUp(source)
 		o.Want("2", "GET", "counter")
 		if stats := source.Must("INFO", "stats"); !strings.Contains(stats, "sync_full:1\r\n") {

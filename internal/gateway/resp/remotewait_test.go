@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// awaitBlocked waits until the client's server counts so many blocked clients.
+// awaitBlocked waits until the client's server counts the given number of blocked clients.
 func (c *client) awaitBlocked(n string) {
 	c.t.Helper()
 	awaitCondition(c.t.(*testing.T), n+" blocked clients", func() bool { return strings.Contains(c.do("INFO", "clients"), "blocked_clients:"+n+"\r") })
@@ -151,7 +151,7 @@ func TestTransactionTakesServerCommands(t *testing.T) {
 	})
 }
 
-// What the primary has taken for a client is delivered although that is killed meanwhile.
+// What the primary has taken for a client is delivered although the client is killed meanwhile.
 func TestKilledClientSwallowsNothing(t *testing.T) {
 	atBothServers(t, func(t *testing.T, dial func(string) *client) {
 		other := dial("alice")
@@ -163,7 +163,7 @@ func TestKilledClientSwallowsNothing(t *testing.T) {
 			other.awaitBlocked("1")
 			other.pipeline("CLIENT KILL ID "+id, "RPUSH jobs one")
 			other.hears(":1", ":1")
-			got, _ := io.ReadAll(worker.r) // a reset is an end too
+			got, _ := io.ReadAll(worker.r) // A reset is an end too.
 			if left := other.do("LPOP", "jobs"); (left == "one") == (len(got) > 0) {
 				t.Fatalf("the client got %q, and %s is left", got, left)
 			}
@@ -171,7 +171,7 @@ func TestKilledClientSwallowsNothing(t *testing.T) {
 	})
 }
 
-// A reply that is not wanted stays so when its command is sent again.
+// A suppressed reply stays suppressed when its command is sent again.
 func TestMutedRetry(t *testing.T) {
 	c := startCluster(t, 2)
 	c.dyingPrimary("n")
@@ -180,7 +180,7 @@ func TestMutedRetry(t *testing.T) {
 	x.hears(":1")
 }
 
-// Servers of the release neither ask for the notice of a wait nor send one.
+// Servers of 0.1.0 neither ask for the notice of a wait nor send one.
 func TestWaitsWithOlderServers(t *testing.T) {
 	c := startCluster(t, 2)
 	conn, err := c.connectPrimary(t.Context())
@@ -207,7 +207,7 @@ func TestWaitsWithOlderServers(t *testing.T) {
 		defer conn.Close()
 		for lines := bufio.NewScanner(conn); lines.Scan() && lines.Text() != "0"; {
 		}
-		_, _ = io.WriteString(conn, encode("jobs", "two")) // the client misses it if this fails
+		_, _ = io.WriteString(conn, encode("jobs", "two")) // The client misses it if this fails.
 	})
 	c.mu.Lock()
 	c.next = peer

@@ -38,7 +38,7 @@ var allPatterns, patternsByType, wordsOfCommand = func() (all []string, byType [
 	var types []string
 	words = map[string][]string{}
 	for line := range strings.Lines(strings.TrimSpace(grammar + moreGrammar)) {
-		kind := line[:1] // The first letters of a line tell its type.
+		kind := line[:1] // The first letters of a line give its type.
 		if kind == "s" {
 			kind = line[:2]
 		}
@@ -190,23 +190,23 @@ func comparable(a []string) bool {
 		return !after("block", func(ms string) bool { return ms != "1" && !ends(ms) }) && !slices.Contains(a, "+")
 	case "xclaim", "xautoclaim":
 		return !short(at(4))
-	case "xgroup": // Atoll takes options twice
+	case "xgroup": // Atoll takes options twice.
 		return len(a) <= 7 || len(a) == 8 && a[1] == "create"
-	case "pfadd", "pfmerge": // Redis caches the count in the string
+	case "pfadd", "pfmerge": // Redis caches the count in the string.
 		return !strings.HasPrefix(at(1), "k")
 	case "sort", "sort_ro": // A set has no order of its own.
 		return !unsorted(a) || !slices.Contains(a, "store") && !slices.Contains(a, "limit")
 	case "xpending":
 		return !after("idle", short)
-	case "srandmember", "hrandfield", "zrandmember": // Atoll has a limit
+	case "srandmember", "hrandfield", "zrandmember": // Atoll has a limit.
 		return !strings.HasPrefix(at(2), "-92")
-	case "zrank", "zrevrank": // Redis 7.2 has an option
+	case "zrank", "zrevrank": // Redis 7.2 has an option.
 		return len(a) <= 3
 	case "zadd": // Ranges of names are defined only where all scores are equal.
 		return at(1) != "L" || len(a) == 4 && a[2] == "0"
 	case "zlexcount", "zrangebylex", "zrevrangebylex", "zremrangebylex":
 		return at(1) == "L"
-	case "zrange", "zrangestore": // Atoll takes these options twice
+	case "zrange", "zrangestore": // Atoll takes these options twice.
 		count := func(options ...string) int {
 			return len(slices.DeleteFunc(slices.Clone(a), func(arg string) bool { return !slices.Contains(options, arg) }))
 		}

@@ -86,7 +86,7 @@ func (r *typedReply) normalize(a []string) {
 		})
 	}
 	switch name {
-	case "dbsize": // Redis counts expired keys for a while
+	case "dbsize": // Redis counts expired keys for a while.
 		r.text = ""
 	case "hkeys", "hvals", "smembers", "sinter", "sunion", "sdiff", "spop", "keys":
 		r.sortParts(1)
@@ -123,7 +123,7 @@ func (r *typedReply) normalize(a []string) {
 	}
 }
 
-// runSequence sends commands at once, to empty databases, and returns their normalized replies.
+// runSequence pipelines commands to empty databases, and returns their normalized replies.
 func (c *client) runSequence(protocol string, commands [][]string) []string {
 	c.want("+RESET", "RESET")
 	c.want("+OK", "FLUSHALL")

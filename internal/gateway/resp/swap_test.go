@@ -85,7 +85,7 @@ func TestSwapArguments(t *testing.T) {
 	}
 }
 
-// A client is told to retry only if nothing was swapped, since a second swap undoes the first.
+// A client is asked to retry only if nothing was swapped, since a second swap undoes the first.
 func TestSwapFailures(t *testing.T) {
 	failures := make(chan error, 1)
 	addr, _ := start(t, resp.Options{Swap: func(context.Context, string, string, string) error { return <-failures }})
@@ -147,7 +147,7 @@ func createElsewhere(t *testing.T, s *shelf, name string) {
 	c.want("+OK", "SET", "k", "v")
 }
 
-// That a database did not exist counts only for the command that had it looked up.
+// A lookup that finds no database applies only to the command that caused it.
 func TestMissingDatabaseIsLookedUpAfterTransaction(t *testing.T) {
 	addr, s := start(t, resp.Options{})
 	c := dial(t, addr)
@@ -156,7 +156,7 @@ func TestMissingDatabaseIsLookedUpAfterTransaction(t *testing.T) {
 	c.want("v", "GET", "k")
 }
 
-// That a database did not exist does not count for a command that came while the lookup was under way.
+// A lookup that finds no database does not apply to a command that arrived while it ran.
 func TestMissingDatabaseIsLookedUpForLateClient(t *testing.T) {
 	_, s := start(t, resp.Options{})
 	var first atomic.Bool

@@ -121,7 +121,7 @@ func TestSwapOvertakesAllDatabases(t *testing.T) {
 	flusher.want(":0", "DBSIZE")
 }
 
-// A transaction does not combine that a database was missing before a swap with another after it.
+// A transaction does not see one database as missing before a swap and another as it is after the swap.
 func TestSwapOvertakesTransaction(t *testing.T) {
 	for selected, want := range []string{"[(nil) +OK v]", "[v +OK (nil)]"} {
 		p := startPausing(t, false)

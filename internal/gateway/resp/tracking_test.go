@@ -122,7 +122,7 @@ func (c *client) skipTo(want string) {
 	}
 }
 
-// An idle client hears of expiry and of writers that are no clients, and so does a blocked one.
+// An idle or blocked client gets invalidations for expiry, and for writes that come from no Redis client.
 func TestTrackingWithoutAsking(t *testing.T) {
 	for server := range 2 {
 		servers := startCluster(t, 2)
@@ -297,7 +297,7 @@ func TestTrackingAtOlderPrimary(t *testing.T) {
 		defer conn.Close()
 		for lines := bufio.NewScanner(conn); lines.Scan(); {
 			replies := map[string]string{"on": "-ERR CLIENT TRACKING is not supported by Atoll\r\n", "k": "$1\r\nv\r\n"}
-			_, _ = io.WriteString(conn, replies[lines.Text()]) // the client would miss it
+			_, _ = io.WriteString(conn, replies[lines.Text()]) // A failed write shows at the client.
 		}
 	})
 	servers.mu.Lock()

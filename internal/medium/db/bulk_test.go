@@ -256,7 +256,7 @@ func TestBulkInRanges(t *testing.T) {
 func TestBulkRefusesDuplicates(t *testing.T) {
 	long := strings.Repeat("n", 6000)
 	one := func(name string, kind db.Kind) []bulkKey { return []bulkKey{{name, kind, farAway, []string{"v"}}} }
-	apart := func(first string) []string { // the two are in different runs
+	apart := func(first string) []string { // The two duplicates land in different runs.
 		return slices.Concat([]string{first}, awkwardNames(rand.New(rand.NewPCG(1, 1)), 900, long), []string{first})
 	}
 	for name, c := range map[string]struct {
@@ -312,7 +312,7 @@ func TestBulkCountsLargeElements(t *testing.T) {
 	}
 }
 
-// Closing the database does not wait for a load that waits for its input, and that fails then.
+// Closing the database does not wait for a load that waits for its input, and the load then fails.
 func TestCloseDuringBulk(t *testing.T) {
 	d := openSmall(t, vfs.NewMem(), false)
 	bulk, err := d.BeginBulk(ctx)

@@ -25,7 +25,7 @@ func TestCensus(t *testing.T) {
 		case 0:
 			tx.Del(db.None, key)
 		case 1:
-			_ = tx.Rename(db.None, key, name()) // it may be missing
+			_ = tx.Rename(db.None, key, name()) // The key may be missing.
 		case 2:
 			tx.Expire(db.None, key, []int64{0, math.MaxInt64}[rng.IntN(2)])
 		default:

@@ -24,10 +24,10 @@ func (c *countingReader) NewIter(o *pebble.IterOptions) (*pebble.Iterator, error
 // With many overdue fields, counting and drawing fields reads neither all of those nor the whole
 // hash each time, and stays right while time passes and fields come and go.
 func TestBacklogIsNotReadAgain(t *testing.T) {
-	const fields, first = 12000, 2000 // field i expires at first+i
+	const fields, first = 12000, 2000 // Field i expires at first+i.
 	d, key, rng := timedHash(t), []byte("large"), rand.New(rand.NewPCG(1, 2))
 	name := func(i int64) []byte { return strconv.AppendInt(nil, i, 10) }
-	tx := d.Enter() // which keeps the sweeper out
+	tx := d.Enter() // Holding the transaction keeps the sweeper out.
 	defer tx.Leave()
 	for i := range int64(fields) {
 		if _, err := tx.HSetUntil(key, name(i), Raw(name(i)), first+i); err != nil {

@@ -105,7 +105,7 @@ func TestExpiringFieldsLeaveNothing(t *testing.T) {
 		tx := d.Enter()
 		tx.sweepLitter()
 		tx.Leave()
-		if left := recordsOf(d); len(left) != 2 { // the counters and the format
+		if left := recordsOf(d); len(left) != 2 { // The counters and the format record remain.
 			t.Errorf("%s leaves %q", name, left)
 		}
 	}

@@ -86,7 +86,7 @@ func (m timedHashes) allDiffer(tx *db.Tx, rng *rand.Rand) error {
 	return errors.Join(m.differs(tx, "h0", rng), m.differs(tx, "h1", rng), m.differs(tx, "h2", rng))
 }
 
-// change makes a random one in both.
+// change makes the same random change in the model and the database.
 func (m timedHashes) change(tx *db.Tx, rng *rand.Rand) (err error) {
 	key, field := fmt.Sprint("h", rng.IntN(3)), fmt.Sprint("f", rng.IntN(8))
 	old, there := m[key][field]
@@ -122,7 +122,7 @@ func (m timedHashes) change(tx *db.Tx, rng *rand.Rand) (err error) {
 	case op < 38:
 		tx.Del(db.Hash, b(key))
 		delete(m, key)
-	case rng.IntN(3) == 0: // more than a unit removes, and before the other fields
+	case rng.IntN(3) == 0: // These are more fields than a unit removes, and they expire before the others.
 		for i := 0; i < 600 && err == nil; i++ {
 			_, err = tx.HSetUntil(b(key), b(strconv.Itoa(i)), raw("3"), tx.Now()+1+int64(i/500))
 			m.set(key, strconv.Itoa(i), timedField{3, tx.Now() + 1 + int64(i/500)})
@@ -134,7 +134,7 @@ func (m timedHashes) change(tx *db.Tx, rng *rand.Rand) (err error) {
 	return err
 }
 
-// T8, against a model: in turns, transactions, snapshots and versions, and after opening again.
+// The test checks T8 against a model: in turns, transactions, snapshots and versions, and after opening again.
 func TestFieldsExpireForEveryReader(t *testing.T) {
 	tiertest.Standard(t)
 	for seed := range uint64(2) {
@@ -171,7 +171,7 @@ func TestFieldsExpireForEveryReader(t *testing.T) {
 	}
 }
 
-// Fields go without being asked for, however many expire at once.
+// Expired fields are removed without being read, however many expire together.
 func TestSweeperRemovesFields(t *testing.T) {
 	var now atomic.Int64
 	now.Store(1000)
@@ -209,7 +209,7 @@ func TestFieldExpiryConflicts(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		between  func(tx *db.Tx) (bool, error)
-		read     int64 // when
+		read     int64 // read is the time of the read.
 		conflict bool
 	}{
 		{"it expires", func(*db.Tx) (bool, error) { return true, nil }, 1000, true},

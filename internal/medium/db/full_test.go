@@ -84,7 +84,7 @@ func randomUnits(rng *rand.Rand) (units []func(*db.DB) error) {
 // twin in memory has after the acknowledged units; and with space the rest can be done.
 func TestNoSpaceAtEveryWrite(t *testing.T) {
 	tiertest.Standard(t)
-	const workers = 20 // the volume retries a refused write for two seconds
+	const workers = 20 // The volume retries a refused write for two seconds.
 	seed := rand.Uint64()
 	t.Log("seed", seed)
 	for _, units := range [][]func(*db.DB) error{story, randomUnits(rand.New(rand.NewPCG(seed, 0)))} {
@@ -148,7 +148,7 @@ func (s scarce) failAt(at int, units []func(*db.DB) error, states []string) bool
 		t.Fatalf("write %d, after %d units and %v: %v, found\n%.2000s\nwant\n%.2000s", at, acked, err, verr, found, states[acked])
 	}
 	s.Refill()
-	_ = d.Prepare() // an attempt of the sweeper may have begun without space
+	_ = d.Prepare() // An attempt of the sweeper may have begun without space.
 	if found != states[acked] {
 		acked++
 	}
@@ -177,7 +177,7 @@ func TestEveryReadFails(t *testing.T) {
 				}
 			}
 		}
-		tx.Set(b("ballast"), db.Raw(make([]byte, 1<<20)), false) // so that Close makes tables
+		tx.Set(b("ballast"), db.Raw(make([]byte, 1<<20)), false) // This makes Close write tables.
 		return nil
 	})
 	if err = errors.Join(err, d.Close(ctx)); err != nil {
@@ -266,7 +266,7 @@ func (s scarce) mapped() (sum int64) {
 	return sum
 }
 
-// However values go, their space is given back within a minute, though nothing else is written.
+// However values are removed, their space is freed within a minute, though nothing else is written.
 func TestDeletedValuesAreFreed(t *testing.T) {
 	tiertest.Standard(t)
 	const total = 4 << 20

@@ -21,8 +21,8 @@ func openForGaps(t *testing.T) *Tx {
 	return tx
 }
 
-// Members come anywhere and leave at both ends, in units of which some are taken back. Every range
-// of ranks and of scores is that of a model.
+// Members are added anywhere and removed at both ends, in units of which some are rolled back. Every range of ranks and
+// of scores is that of a model.
 func TestWalksBesideGaps(t *testing.T) {
 	seed := rand.Uint64()
 	t.Log("seed", seed)

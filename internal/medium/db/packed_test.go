@@ -42,7 +42,7 @@ func setFields(key string, names ...string) func(*Tx) error {
 	}
 }
 
-// randomCommand returns a command on a few keys, which tells its result.
+// randomCommand returns a command on a few keys, which returns its result.
 func randomCommand(rng *rand.Rand) func(*Tx) string {
 	name := func() []byte { return fmt.Append(nil, rng.IntN(1<<rng.IntN(8))) }
 	n, field := rng.IntN(3), name()
@@ -116,8 +116,8 @@ func randomCommand(rng *rand.Rand) func(*Tx) string {
 	}
 }
 
-// Packing changes no result. Nor do units that are taken back between others of the same turn:
-// the second database does not pack, sees none of those, and syncs after each unit.
+// Packing changes no result. Nor do units that are rolled back between others of the same turn: the second database
+// does not pack, sees none of those, and syncs after each unit.
 func TestPackingAndUndoChangeNoResult(t *testing.T) {
 	undone := errors.New("undone")
 	for seed := range uint64(4) {
@@ -195,7 +195,7 @@ func TestGoldenPackedRecords(t *testing.T) {
 	}
 }
 
-// Transactions conflict over single fields of a packed hash, also when either side unpacks it.
+// Transactions conflict over single fields of a packed hash, even when either side unpacks it.
 func TestConflictsOfPackedFields(t *testing.T) {
 	var many, more []string
 	for i := range maxPackedElements {

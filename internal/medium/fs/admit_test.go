@@ -43,7 +43,7 @@ func (r *rig) fillAll() (ino uint64, n int64) {
 	if err != ErrNoSpace || n < smallDisk/2 {
 		r.t.Fatalf("%d bytes fit, then %v", n, err)
 	}
-	for range 3 { // what settles meanwhile may free a little
+	for range 3 { // Background work may free a little space meanwhile.
 		time.Sleep(5 * time.Second)
 		for err = nil; err == nil; {
 			var k int
@@ -92,14 +92,14 @@ func TestWriteRemoveWrite(t *testing.T) {
 	})
 }
 
-// On a full cluster what adds is refused and changes nothing, and the file system opens and
-// reads, also after a crash.
+// On a full cluster an operation that adds data is refused and changes nothing, and the file system opens and reads,
+// also after a crash.
 func TestFullClusterRefusesAndReads(t *testing.T) {
 	tiertest.Standard(t)
 	withRig(t, smallDisk, func(t *testing.T, r *rig) {
 		ino, size := r.fillAll()
 		ctx := t.Context()
-		r.v.NewClaim().SetOwed(smallDisk / 16) // takes the last pages, which come and go with reclaim
+		r.v.NewClaim().SetOwed(smallDisk / 16) // This claims the last pages, which come and go with reclaim.
 		_, grow := r.u.SetAttr(ctx, ino, Set{Fields: SetSize, Size: size + 1})
 		_, create := r.u.Make(Root, "new", Make{})
 		_, temp := r.u.Temp(Root, Make{})
@@ -223,7 +223,7 @@ func TestOpenWithoutAnyWrite(t *testing.T) {
 			if _, err := r.u.Make(Root, "b", Make{}); err != ErrNoSpace {
 				t.Errorf("a new file: %v", err)
 			}
-			for range 2 { // also after the background has tried to write
+			for range 2 { // The second pass comes after background work has tried to write.
 				got := make([]byte, size)
 				if n, err := r.u.Read(ctx, ino, got, 0); err != nil || int64(bytes.Count(got[:n], []byte{7})) != size {
 					t.Fatalf("read %d of %d bytes, %v", n, size, err)

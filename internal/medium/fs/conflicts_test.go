@@ -89,7 +89,7 @@ func TestManyConflicts(t *testing.T) {
 	}
 }
 
-// A session that outlives a crash has not read what that has lost.
+// A session that outlives a crash has not read anything that the crash lost.
 func TestReadsAreDurable(t *testing.T) {
 	r := newReopened(t)
 	c, ino, _ := sharer(t, r)
@@ -167,7 +167,7 @@ func TestMarkWithoutData(t *testing.T) {
 		if synced {
 			no(t, r.Attach(ClientOptions{}).Fsync(t.Context(), ino))
 		}
-		for epoch := range uint64(2) { // a conflict during the first recovery changes nothing
+		for epoch := range uint64(2) { // A conflict during the first recovery changes nothing.
 			r.crash(Options{Medium: 7, Epoch: 2 + epoch})
 			c, err := r.Recover(at, journalOptions())
 			no(t, err)

@@ -29,7 +29,7 @@ func withRig(t *testing.T, limit int64, test func(t *testing.T, r *rig)) {
 		defer r.c.Close()
 		if limit > 0 {
 			r.c.Limit(limit)
-			time.Sleep(time.Second) // for the nodes' reports
+			time.Sleep(time.Second) // This lets the nodes report.
 		}
 		r.v = fstest.New(t, r.c)
 		r.open()
@@ -123,7 +123,7 @@ func TestCrashLeaksNothing(t *testing.T) {
 	})
 }
 
-// Check finds pages that nobody has, and gives their space back.
+// Check finds pages that belong to no file, and frees them.
 func TestCheckFreesLeaks(t *testing.T) {
 	withRig(t, 0, func(t *testing.T, r *rig) {
 		made(t, r.u, Root, "a", modeReg, 1<<20)

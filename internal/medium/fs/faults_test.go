@@ -64,7 +64,7 @@ func eachFault(t *testing.T, stride int64, script func(m *model, skip int64) (hi
 	}
 	for seed := range seeds {
 		skip := int64(0)
-		for hit := true; hit && !t.Failed() && skip < 2000; skip += stride { // -run may leave all out
+		for hit := true; hit && !t.Failed() && skip < 2000; skip += stride { // -run may leave all out.
 			t.Run(fmt.Sprint(seed, "/", skip), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					c := mediumtest.NewCluster(t, 3)
@@ -72,7 +72,7 @@ func eachFault(t *testing.T, stride int64, script func(m *model, skip int64) (hi
 					m := &model{t: t, rng: rand.New(rand.NewPCG(seed, 2)), v: fstest.NewUncached(t, c), most: 18, uncached: true}
 					m.root = &node{ino: Root, mode: modeDir | 0o755, kids: map[string]*node{}, attrs: map[string]string{}}
 					m.open()
-					defer func() { // for when it fails
+					defer func() { // This cleans up after a failure.
 						m.f.Abort()
 						m.v.Abort()
 					}()
@@ -89,7 +89,7 @@ func eachFault(t *testing.T, stride int64, script func(m *model, skip int64) (hi
 	}
 }
 
-// From each write to the medium on in turn, all fail for lack of space.
+// For each n, all writes to the medium from the nth on fail for lack of space.
 func TestNoSpaceAtEveryWrite(t *testing.T) {
 	tiertest.Standard(t)
 	eachFault(t, 1, func(m *model, skip int64) bool {
@@ -100,7 +100,7 @@ func TestNoSpaceAtEveryWrite(t *testing.T) {
 			}
 		})
 		hit := m.v.Writes.Hit()
-		m.untilFault(func() { m.compareTree() }) // reading needs no space
+		m.untilFault(func() { m.compareTree() }) // Reading needs no space.
 		m.v.Writes.Clear()
 		time.Sleep(5 * time.Second)
 		m.recoverFromFault()
@@ -116,7 +116,7 @@ func TestErrorAtEveryRead(t *testing.T) {
 			m.step()
 		}
 		m.same(m.f.Sync(m.ctx()), 0)
-		m.same(m.f.index.Flush(), 0) // so that the index is read from its tables
+		m.same(m.f.index.Flush(), 0) // The flush makes the index read from its tables.
 		m.synced()
 		m.keep(true)
 		m.crash()
@@ -146,7 +146,7 @@ func TestTotalsAfterReadError(t *testing.T) {
 		m.same(m.f.index.Flush(), 0)
 		no(m.t, m.c.Fsync(m.ctx(), made(m.t, m.c, deepest, "a", modeReg, 100)))
 		m.v.Reads.Arm(skip, 1)
-		_ = m.f.fold(m.ctx()) // fails or not
+		_ = m.f.fold(m.ctx()) // The call may fail or succeed.
 		hit := m.v.Reads.Hit()
 		m.v.Reads.Clear()
 		if u, err := m.c.Usage(m.ctx(), Root); err != nil || u.Size != 100 {

@@ -127,7 +127,7 @@ func TestFlags(t *testing.T) {
 	no(t, u.Unlink(Root, "file"))
 }
 
-// A whiteout takes the old name, and counts as a file at once and after a restart.
+// A whiteout takes the old name, and counts as a file immediately and after a restart.
 func TestWhiteoutAndInodeCount(t *testing.T) {
 	u := newReopenable(t)
 	defer u.end()

@@ -12,8 +12,8 @@ func TestOpenDeletesOrphanRecords(t *testing.T) {
 	wantNoOrphans(t, r)
 }
 
-// Earlier releases left that record behind. It must not keep the file system from opening after a
-// crash with a mount.
+// Earlier releases left the orphan record behind. It must not keep the file system from opening after a crash with a
+// mount.
 func TestOpenWithLeftoverOrphanRecord(t *testing.T) {
 	r := newReopened(t)
 	b, k := r.index.batch(), key1(keyOrphan, r.next.Add(1)-1)

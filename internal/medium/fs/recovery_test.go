@@ -32,7 +32,7 @@ func (r *reopened) crash(o Options) {
 func TestLostNumbersAreNotReused(t *testing.T) {
 	r := newReopened(t)
 	checkpoint(t, r.Attach(journalOptions()))
-	known := r.next.Add(20_000) // as if so many batches were lost
+	known := r.next.Add(20_000) // This simulates many lost batches.
 	r.crash(Options{Medium: 7, Epoch: 2})
 	r.crash(Options{Medium: 7, Epoch: 3})
 	if next := r.next.Load(); next < known+lostNumbers {
@@ -104,7 +104,7 @@ func TestRecoveryOfAnotherState(t *testing.T) {
 		t.Errorf("recovered while it is connected: %v", err)
 	}
 	no(t, r.Check(t.Context()))
-	r.crash(Options{Medium: 7, Epoch: 4}) // two openings have failed
+	r.crash(Options{Medium: 7, Epoch: 4}) // Two attempts to open have failed.
 	_, err := r.Recover(at, journalOptions())
 	no(t, err)
 }
@@ -188,7 +188,7 @@ func TestAbandonedLocksAreFreed(t *testing.T) {
 	}
 }
 
-// Who only waits for a lock leaves its holder's token alone.
+// A client that only waits for a lock does not revoke its holder's token.
 func TestWaiterRevokesNothing(t *testing.T) {
 	r := newReopened(t)
 	c, waiter := r.Attach(journalOptions()), r.Attach(ClientOptions{})

@@ -65,7 +65,7 @@ func (r *reopened) stored(ino uint64) error {
 	return err
 }
 
-// mountOptions are those of a mount whose kernel notes the locks that it hears of.
+// mountOptions are those of a mount whose kernel records the locks that it is notified of.
 func mountOptions(heard *[]Lock) ClientOptions {
 	return ClientOptions{Hold: true, Session: &SessionOptions{}, Notify: func(Change) {}, Lock: func(_ uint64, _ LockHolder, l Lock) error {
 		*heard = append(*heard, l)
@@ -94,7 +94,7 @@ func TestSessionOutlivesClose(t *testing.T) {
 	no(t, c.Lock(t.Context(), a.Ino, wholeFile, nil))
 	id := park(t, c)
 	r.reopen(Options{Medium: 7, Epoch: 2})
-	r.reopen(Options{Medium: 7, Epoch: 5}) // an owner that nobody has used passes it on, also past some that fail
+	r.reopen(Options{Medium: 7, Epoch: 5}) // An unused primary passes the session on, even across failed opens.
 
 	if err := r.Attach(ClientOptions{}).Lock(t.Context(), a.Ino, wholeFile, nil); err != ErrLocked {
 		t.Errorf("the lock of a parked session: %v", err)
@@ -163,7 +163,7 @@ func TestSessionOutlastsOutage(t *testing.T) {
 	}
 }
 
-// While the kernel with the lease is away nobody gets a lock, and it hears of changes before unlocks.
+// While the kernel with the lease is away nobody gets a lock, and the kernel is notified of changes before unlocks.
 func TestParkedLease(t *testing.T) {
 	var heard []Lock
 	r, o := newReopened(t), mountOptions(&heard)
@@ -173,7 +173,7 @@ func TestParkedLease(t *testing.T) {
 	no(t, errors.Join(err, other.Lock(t.Context(), a.Ino, wholeFile, nil)))
 	id := park(t, c)
 	no(t, errors.Join(other.Write(t.Context(), a.Ino, []byte("1"), 5, false), other.Write(t.Context(), a.Ino, []byte("2"), 9, false)))
-	r.reopen(Options{Medium: 7, Epoch: 2}) // which ends other's lock
+	r.reopen(Options{Medium: 7, Epoch: 2}) // Reopening ends the other client's lock.
 
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -198,13 +198,13 @@ func TestParkedLease(t *testing.T) {
 	no(t, other.Lock(ended, Root, wholeFile, nil))
 }
 
-// A parked session gives way after the grace period, and then cannot write under its lock.
+// A parked session loses its locks after the grace period, and then cannot write under them.
 func TestParkedSessionGivesWay(t *testing.T) {
 	r, o := newReopened(t), mountOptions(new([]Lock))
 	c, other := r.Attach(o), r.Attach(ClientOptions{})
 	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
 	id := park(t, c)
-	r.expireSessions(time.Now().Add(2 * lockGrace)) // it is in nobody's way yet
+	r.expireSessions(time.Now().Add(2 * lockGrace)) // The session blocks nobody yet.
 	if err := other.Lock(t.Context(), Root, wholeFile, nil); err != ErrLocked {
 		t.Fatalf("the lock of a parked session: %v", err)
 	}
@@ -237,7 +237,7 @@ func TestGraceBeginsAtOpen(t *testing.T) {
 	no(t, err)
 }
 
-// A user's sessions are few, and take no room from an administrator's.
+// A user's sessions are limited, and do not count against an administrator's.
 func TestUserSessionsAreLimited(t *testing.T) {
 	r, o := newReopened(t), mountOptions(new([]Lock))
 	user := o

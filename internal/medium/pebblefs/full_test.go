@@ -100,7 +100,7 @@ func TestNoSpaceAtEveryWrite(t *testing.T) {
 			if err := x.Prepare(); !errors.Is(err, atoll.ErrNoSpace) || x.Err() != nil {
 				t.Fatalf("write %d: prepared with %v, stopped with %v", at, err, x.Err())
 			}
-			space.FailAfter(at % 4) // in the middle of Prepare
+			space.FailAfter(at % 4) // The failure comes in the middle of Prepare.
 			if err := x.Prepare(); err != nil && !errors.Is(err, atoll.ErrNoSpace) {
 				t.Fatal(err)
 			}
@@ -209,8 +209,8 @@ func mapped(t *testing.T, vol *volume.Volume) (sum int64) {
 	return sum
 }
 
-// Deleted records leave the volume of an idle index within a minute, also when it is opened
-// again in between and only Pebble's tables tell of them.
+// Deleted records leave the volume of an idle index within a minute, even when it is opened again in between and only
+// Pebble's tables record them.
 func TestDeletedRecordsAreFreed(t *testing.T) {
 	tiertest.Standard(t)
 	for _, reopen := range []bool{false, true} {
@@ -316,7 +316,7 @@ func TestDeleteBeyondTheReserve(t *testing.T) {
 			check(t, b.Set(key(i), value, nil))
 		}
 		check(t, x.Commit(b, true), x.Compact(t.Context(), key(0), key(records), false), x.Close(t.Context()))
-		time.Sleep(2 * time.Minute) // for garbage to go and open segments to be sealed
+		time.Sleep(2 * time.Minute) // This lets garbage be reclaimed and open segments be sealed.
 		left := atoll.ReservesFor(disk).Admitted - 1<<20
 		for _, id := range c.IDs() {
 			total, free, err := c.Disk(id).Space()

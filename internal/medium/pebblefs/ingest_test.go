@@ -24,7 +24,7 @@ func TestPostponedCompactions(t *testing.T) {
 		x.PostponeCompactions(true)
 		for i := range 3 * stopAt {
 			synctest.Wait()
-			if n := x.Metrics().Compact.Count; (n == 0) != (i < stopAt) { // the first table is not in level 0
+			if n := x.Metrics().Compact.Count; (n == 0) != (i < stopAt) { // The first table is not in level 0.
 				t.Fatalf("%d compactions after %d tables", n, i)
 			}
 			table, err := x.NewTable()

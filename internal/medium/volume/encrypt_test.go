@@ -26,7 +26,7 @@ type secretVolume struct {
 	owner *mediumtest.Owner
 	med   *medium.Medium
 	*Volume
-	pages map[int64]int // the round in which each was written
+	pages map[int64]int // pages holds the round in which each page was written.
 }
 
 func secretPage(page int64, round int) []byte {
@@ -50,7 +50,7 @@ func openSecretVolume(t *testing.T, o *mediumtest.Owner, id atoll.MediumID, mode
 	return s
 }
 
-// reopen closes the volume and has another owner open it.
+// reopen closes the volume and has another primary open it.
 func (s *secretVolume) reopen(o *mediumtest.Owner) *secretVolume {
 	no(s.t, errors.Join(s.Close(s.t.Context()), s.med.Close(s.t.Context())))
 	return openSecretVolume(s.t, o, s.id, s.opts.Mode, s.pages)
@@ -161,8 +161,8 @@ func TestEncryptedClones(t *testing.T) {
 	}
 }
 
-// A volume is encrypted under load. It is said to be so exactly when no segment has plaintext,
-// not even a dead copy that compaction made.
+// A volume is encrypted under load. It is reported as encrypted exactly when no segment has plaintext, not even a dead
+// copy that compaction made.
 func TestEncryptExistingVolume(t *testing.T) {
 	tiertest.Standard(t)
 	if os.Getenv("ATOLL_ENCRYPTED") != "" {
@@ -197,7 +197,7 @@ func encryptExisting(t *testing.T, c *mediumtest.Cluster, policy catalog.Policy,
 		t.Errorf("a clone of plaintext: %+v", rec)
 	}
 
-	no(t, s.put(3, 7)) // its lanes are open
+	no(t, s.put(3, 7)) // This write opens the volume's lanes.
 	var load sync.WaitGroup
 	load.Go(func() {
 		if err := s.put(4, 4); err != nil {
@@ -210,7 +210,7 @@ func encryptExisting(t *testing.T, c *mediumtest.Cluster, policy catalog.Policy,
 	}
 	no(t, s.Encrypt(ctx, s.med, nil))
 	load.Wait()
-	s.compactAll() // which copies the version's plaintext into encrypted segments
+	s.compactAll() // Compaction copies the version's plaintext into encrypted segments.
 	s.verify()
 	if rec := s.med.Info(); !rec.Encrypted() || !rec.Plaintext || len(plaintextIn(c)) == 0 {
 		t.Fatalf("while a version has plaintext: %+v", rec)
@@ -234,7 +234,7 @@ func TestWrongSaltIsNoticed(t *testing.T) {
 		c.Encrypt()
 		ctx, o := t.Context(), c.Owner("a")
 		s := newSecretVolume(t, o, catalog.Policy{}, Writethrough)
-		no(t, errors.Join(s.put(1, 60), s.med.Close(ctx))) // no checkpoint, so only the head has the salts
+		no(t, errors.Join(s.put(1, 60), s.med.Close(ctx))) // There is no checkpoint, so only the head has the salts.
 		h, err := o.Catalog.Acquire(ctx, s.id, o.Session)
 		no(t, err)
 		h.Sealed[0].Salt++

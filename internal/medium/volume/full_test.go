@@ -43,7 +43,7 @@ func withSmallCluster(t *testing.T, limit int64, mode Mode, fn func(c *smallClus
 		c := &smallCluster{Cluster: mediumtest.NewCluster(t, 1), t: t, opts: Options{Mode: mode, Pool: NewPool(nil), ReplayBytes: 256 << 10}}
 		defer c.Close()
 		c.Limit(limit)
-		time.Sleep(time.Millisecond) // for the first report
+		time.Sleep(time.Millisecond) // This lets the first report arrive.
 		c.owner = c.Owner("owner")
 		defer func() {
 			for _, d := range c.open {
@@ -105,7 +105,7 @@ func (d *onDisk) fill(t *testing.T) (n int64) {
 			if !errors.Is(err, atoll.ErrNoSpace) {
 				t.Fatal(err)
 			}
-			no(t, d.Flush(t.Context())) // what was admitted can finish
+			no(t, d.Flush(t.Context())) // What was admitted can finish.
 			return n
 		}
 	}
@@ -136,15 +136,15 @@ func eachMode(t *testing.T, fn func(t *testing.T, mode Mode)) {
 	}
 }
 
-// A full cluster refuses at once and changes nothing, lets a file system's metadata
-// through, opens after a crash, and takes writes again after a discard.
+// A full cluster refuses immediately and changes nothing, lets a file system's metadata through, opens after a crash,
+// and takes writes again after a discard.
 func TestFullCluster(t *testing.T) {
 	tiertest.Standard(t)
 	eachMode(t, func(t *testing.T, mode Mode) {
 		withSmallCluster(t, 40<<20, mode, func(c *smallCluster) {
 			t, d := c.t, c.create("disk")
 			chunks := d.fill(t)
-			if chunks*chunkBytes < 22<<20 { // up to 1 MiB of each segment of 4 may be left
+			if chunks*chunkBytes < 22<<20 { // Up to 1 MiB of each 4 MiB segment may stay unused.
 				t.Fatalf("%d MiB fit into 30 MiB for users", chunks*chunkBytes>>20)
 			}
 			chunks += d.topUp(t)
@@ -157,12 +157,12 @@ func TestFullCluster(t *testing.T) {
 					t.Fatalf("write to a full cluster: %v", err)
 				}
 			}
-			if took := time.Since(begun); took > 2*spaceLook { // one may wait for a checkpoint
+			if took := time.Since(begun); took > 2*spaceLook { // One refusal may wait for a checkpoint.
 				t.Errorf("100 refusals waited %v for space that cannot come", took)
 			}
 			d.stamps[chunks] = 0
 			page := make([]byte, atoll.BlockSize)
-			for round := range int64(3) { // each burst leaves some of the overdraft to the next
+			for round := range int64(3) { // Each burst leaves some of the overdraft to the next.
 				n := int64(0)
 				for d.Write(t.Context(), nil, page, 512<<20+(round<<12+n)*atoll.BlockSize, false) == nil {
 					n++
@@ -202,7 +202,7 @@ func TestWriterWaitsForOtherVolume(t *testing.T) {
 		t, idle, busy := c.t, c.create("idle"), c.create("busy")
 		var kept medium.Version
 		for round := range uint64(3) {
-			for i := range int64(24) { // 6 MiB
+			for i := range int64(24) { // These chunks make 6 MiB.
 				no(t, idle.put(i, round+1))
 			}
 			if round == 0 {
@@ -211,7 +211,7 @@ func TestWriterWaitsForOtherVolume(t *testing.T) {
 				no(t, err)
 			}
 		}
-		if n := busy.fill(t) * chunkBytes; n < 13<<20 { // at most 12 without reclaim
+		if n := busy.fill(t) * chunkBytes; n < 13<<20 { // Without reclaim, at most 12 MiB would fit.
 			t.Fatalf("%d MiB fit beside 12 MiB of live data in 30", n>>20)
 		}
 		busy.topUp(t)
@@ -307,8 +307,7 @@ func TestSmallVolumesCostLittle(t *testing.T) {
 	})
 }
 
-// Discarded data leave the disks without a further write, also when the volume is closed
-// right away.
+// Discarded data leave the disks without a further write, even when the volume is closed right away.
 func TestDiscardFreesSpace(t *testing.T) {
 	for _, closed := range []bool{false, true} {
 		withSmallCluster(t, 1<<30, Writeback, func(c *smallCluster) {
@@ -330,7 +329,7 @@ func TestDiscardFreesSpace(t *testing.T) {
 	}
 }
 
-// A few pages that were written many times take little after Repack, in every life.
+// A few pages that were written many times take little space after Repack, each time that the volume is opened.
 func TestRepack(t *testing.T) {
 	const limit = 1 << 30
 	withSmallCluster(t, limit, Writethrough, func(c *smallCluster) {

@@ -16,7 +16,7 @@ func TestVolumesShareMemory(t *testing.T) {
 	ctx, pool := t.Context(), budget.New(budget.MinMemory)
 	maps, dirty := pool.Share(budget.Maps), pool.Share(budget.WriteCache)
 	for range 1000 {
-		dirty.Join(nil) // other volumes, which leave this one the least
+		dirty.Join(nil) // These parts stand for other volumes, and leave this one the minimum.
 	}
 	dirty.Join(nil).Set(dirty.Limit())
 	v := mustOpen(t, newMemStore(leaves*fan*atoll.BlockSize, 1), Options{Mode: Writeback, Memory: pool})

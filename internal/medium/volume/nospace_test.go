@@ -18,7 +18,7 @@ import (
 // was last made durable or something written later, and the volume must work again.
 func TestNoSpaceAtEveryWrite(t *testing.T) {
 	tiertest.Standard(t)
-	stride := 3 // the four cases begin at different writes
+	stride := 3 // The four cases begin at different writes.
 	if tiertest.FullSize() {
 		stride = 1
 	}
@@ -44,7 +44,7 @@ type pageModel struct {
 	t    *testing.T
 	d    *onDisk
 	may  [8][]uint64
-	last [8]uint64 // acknowledged
+	last [8]uint64 // last holds each page's last acknowledged value.
 }
 
 // ok accepts the errors of a full disk.
@@ -56,7 +56,7 @@ func (m *pageModel) ok(err error) bool {
 	return err == nil
 }
 
-// done is ok for calls that wait, until ctx ends, for a version to be written.
+// done is like ok, for calls that wait, until ctx ends, for a version to be written.
 func (m *pageModel) done(ctx context.Context, err error) bool {
 	m.t.Helper()
 	return (err == nil || ctx.Err() == nil) && m.ok(err)
@@ -74,7 +74,7 @@ func (m *pageModel) set(p int, n uint64) {
 		err = m.d.Write(m.t.Context(), b, b.Bytes(), off, false)
 	}
 	if !m.ok(err) {
-		return // refused, and so not written
+		return // The write was refused, and so not made.
 	}
 	m.last[p], m.may[p] = n, append(m.may[p], n)
 	if m.d.Mode() == Writethrough {

@@ -70,7 +70,7 @@ func TestAbandonedChanges(t *testing.T) {
 		},
 		"discard": func(ctx context.Context, d *doubtTest) error { return d.v.Discard(ctx, 0, size, false) },
 	}
-	// Each returns what the volume must have after a crash.
+	// Each sequel returns what the volume must have after a crash.
 	sequels := map[string]func(*doubtTest) fourPages{
 		"zero": func(d *doubtTest) fourPages {
 			no(d.t, d.v.Zero(d.t.Context(), size, 3*size, false, true))
@@ -88,7 +88,7 @@ func TestAbandonedChanges(t *testing.T) {
 			return d.read()
 		},
 		"backup": func(d *doubtTest) fourPages {
-			d.s.setFail(func(op string) error { // the version stays in the log only
+			d.s.setFail(func(op string) error { // The version stays in the log only.
 				if op == "checkpoint" && !d.v.hist.quiet() {
 					return atoll.ErrUnavailable
 				}
@@ -98,7 +98,7 @@ func TestAbandonedChanges(t *testing.T) {
 			no(d.t, err)
 			var p fourPages
 			buf := make([]byte, size)
-			for i := range p { // the map that the version has
+			for i := range p { // This reads through the map that the version has.
 				no(d.t, d.v.readPages(d.t.Context(), pageNo(i), buf))
 				p[i] = le.Uint64(buf)
 			}
