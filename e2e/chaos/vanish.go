@@ -34,8 +34,8 @@ type busyMachine struct {
 	cleanups []func()
 }
 
-// vanish silences a busy client machine, and waits until the cluster has released what it held.
-// The machine uses the primary and one other server.
+// vanish cuts off a busy client machine, and waits until the cluster has released what it held. The machine uses the
+// primary and one other server.
 func (n *Nemesis) vanish(ctx context.Context) (string, undo, error) {
 	h, err := n.c.World.AddHost(fmt.Sprint("busy", n.Registers.round))
 	if err != nil {

@@ -30,9 +30,9 @@ type Mirrors interface {
 }
 
 const (
-	// MirrorStall is how long a stream of pages may stand still before either side ends it.
+	// MirrorStall is how long a stream of pages may stall before either side ends it.
 	MirrorStall = time.Minute
-	// maxMirrorAnswer bounds what another cluster can make a server read at once.
+	// maxMirrorAnswer bounds the size of one message from another cluster.
 	maxMirrorAnswer = 16 << 20
 	maxPagesAnswer  = 2 << 20
 )
@@ -66,7 +66,7 @@ type mirrorService struct{ Mirrors }
 func (s mirrorService) GetMirrorPages(ctx context.Context, r *atollv1.GetMirrorPagesRequest, out *connect.ServerStream[atollv1.GetMirrorPagesResponse]) error {
 	response := ctx.Value(responseKey{}).(*http.ResponseController)
 	return s.Mirrors.GetMirrorPages(ctx, r, func(m *atollv1.GetMirrorPagesResponse) error {
-		_ = response.SetWriteDeadline(time.Now().Add(MirrorStall)) // a connection that has none fails in Send
+		_ = response.SetWriteDeadline(time.Now().Add(MirrorStall)) // If the connection is closed, Send reports it.
 		defer response.SetWriteDeadline(time.Time{})
 		return out.Send(m)
 	})

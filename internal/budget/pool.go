@@ -138,7 +138,7 @@ func (p *Pool) balance(u usage) time.Duration {
 	after := int64(0)
 	for i, s := range caches {
 		limit, old := min(max(fairPart(free, used, i), minCache), s.ceiling), s.Limit()
-		if limit > old && limit < min(old+p.usable/64, s.ceiling) { // A small increase would only be taken back.
+		if limit > old && limit < min(old+p.usable/64, s.ceiling) { // A small increase would only be undone.
 			limit = old
 		}
 		s.Resize(limit)

@@ -49,7 +49,7 @@ func (st *State) ServersWithout(id crypt.KeyID) (names []string) {
 	return names
 }
 
-// SetKeys records that the process has other cluster keys from now on.
+// SetKeys records which cluster keys the process now has.
 func (s *Session) SetKeys(ctx context.Context, ids []crypt.KeyID) error {
 	return s.record(ctx, func(p *Process) { p.Keys = ids })
 }
@@ -109,7 +109,8 @@ func (c *Catalog) putEncryption(ctx context.Context, e Encryption) error {
 	return nil
 }
 
-// keyInForce returns the condition under which a key, or the lack of one, may be given to a medium.
+// keyInForce returns a transaction condition that the cluster key is unchanged. It fails with ErrKeyChanged unless key
+// is wrapped with that key, or both are absent.
 func (c *Catalog) keyInForce(key crypt.Wrapped) (Cmp, error) {
 	e := c.State().Encryption
 	if key.KeyID() != e.Key {
@@ -118,7 +119,7 @@ func (c *Catalog) keyInForce(key crypt.Wrapped) (Cmp, error) {
 	return Cmp{Key: keyEncryption, Rev: e.Rev}, nil
 }
 
-// createKeyed is create for a medium that must have a key exactly if the cluster has one.
+// createKeyed is like create, but requires the medium to have a key if and only if the cluster has one.
 func (c *Catalog) createKeyed(ctx context.Context, w string, m Medium) (Txn, error) {
 	cond, err := c.keyInForce(m.Key)
 	if err != nil {
@@ -139,7 +140,8 @@ func (c *Catalog) AddMediumKey(ctx context.Context, id atoll.MediumID, key crypt
 	return c.addKey(ctx, id, key, cond)
 }
 
-// PutFoundKey is AddMediumKey for a key that nodes hold and a backup does not know.
+// PutFoundKey is like AddMediumKey, for a key that was found on the nodes and is missing from a restored catalog
+// backup. Any cluster key may wrap it.
 func (c *Catalog) PutFoundKey(ctx context.Context, id atoll.MediumID, key crypt.Wrapped) error {
 	return c.addKey(ctx, id, key, comparing())
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 )
 
-// Servers probe one another and record the addresses that they cannot reach. This file ranks
-// servers by those records. A primary gives way only to a server that ranks strictly better, so
-// media stay where they are when all servers are equally badly off.
+// Servers probe one another and record the addresses that they cannot reach. This file ranks servers by those records.
+// A primary hands over only to a server that ranks strictly better, so media stay where they are when all servers are
+// equally badly off.
 
 // MaxUnreachable is how many unreachable addresses a process's record holds.
 const MaxUnreachable = 512

@@ -7,10 +7,10 @@ import (
 
 // Table is a Lua table: an array for the keys 1 to n, and a chained scatter table for the rest.
 //
-// Scripts observe the layout through next and the length operator, and through them in the output
-// of cjson and cmsgpack. So sizes and collisions follow the scheme of "The Implementation of
-// Lua 5.0": the array is the largest power of two that is more than half full, and a key that is
-// not in its home slot gives way to one that belongs there.
+// Scripts observe the layout through next and the length operator, and through them in the output of cjson and
+// cmsgpack. So sizes and collisions follow the scheme of "The Implementation of Lua 5.0": the array is the largest
+// power of two that is more than half full, and a key that is not in its home slot is displaced by one that belongs
+// there.
 type Table struct {
 	object
 	array    []Value

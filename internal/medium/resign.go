@@ -58,8 +58,8 @@ func (m *Medium) Resign(ctx context.Context) error {
 	return fmt.Errorf("release medium %v: %w", m.id, timeout(ctx.Err()))
 }
 
-// headResigned releases a head and abandons its empty segments. Some of their nodes never heard of
-// them, so a successor could not prove them empty without this server's nodes.
+// headResigned releases a head and abandons its empty segments. Some of their nodes never created them, so a successor
+// could not prove them empty without this server's nodes.
 func headResigned(h catalog.Head, lastUsed map[catalog.Lane]atoll.Ordinal) (_ catalog.Head, err error) {
 	for _, u := range h.Unsealed {
 		if last, known := lastUsed[u.Lane]; known && u.Seg.Ordinal > last {

@@ -6,7 +6,8 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 )
 
-// withoutUnanswered abandons a segment whose registration was written but never answered.
+// withoutUnanswered returns the head without the lane's segments whose registration reached the catalog, but whose
+// reply was lost.
 func (l *lane) withoutUnanswered(h catalog.Head) (_ catalog.Head, err error) {
 	for _, u := range h.Unsealed {
 		if u.Lane == l.id && u.Seg.Ordinal > l.given {

@@ -68,7 +68,7 @@ func (c Change) cost() int64 { return max(int64(len(c.Data)), atoll.BlockSize) }
 // Memory bounds a log. A change counts as at least 4 KiB.
 type Memory interface {
 	Limit() int64
-	// Set is told how many bytes the log holds.
+	// Set receives the number of bytes that the log holds.
 	Set(bytes int64)
 }
 

@@ -2,8 +2,8 @@ package stream
 
 import "time"
 
-// MaxOutage is how much longer than its timeout an entry can wait because the process
-// was stopped or, with WriterOptions.Patient, because the lease is in doubt.
+// MaxOutage is how much longer than its timeout an entry can wait because the process was stopped or, with
+// WriterOptions.Patient, because the lease is unconfirmed.
 const MaxOutage = 2 * time.Minute
 
 // overslept is how late the writer's timer must be to show that the process was stopped.

@@ -18,8 +18,8 @@ const (
 	pollPer   = 8 << 30
 	// pollNodes is how many nodes are asked, those with most free space.
 	pollNodes = 8
-	// pollTimeout is how long an answer is waited for, and pollTrusted how long it counts
-	// more than the catalog's report, which may be older.
+	// pollTimeout bounds the wait for a node's answer. For pollTrusted, that answer overrides the node's report in the
+	// catalog, which may be older.
 	pollTimeout = 250 * time.Millisecond
 	pollTrusted = 2 * time.Second
 	// createTime is the assumed delay between Account and the segment's creation on its node.
@@ -54,11 +54,11 @@ type spaceEstimate struct {
 	taken    int64              // taken is the bytes that this process has allocated, less those it has freed.
 	base     int64
 	answered time.Time
-	recent   []taking // The oldest entry comes first.
+	recent   []spaceChange // The oldest entry comes first.
 }
 
-// taking is a segment that this process has asked a node for, or has had it remove.
-type taking struct {
+// spaceChange records that this process created or removed a segment on a node.
+type spaceChange struct {
 	at    time.Time
 	bytes int64
 }
@@ -69,21 +69,21 @@ func (e *spaceEstimate) take(bytes int64, now time.Time) {
 	for len(e.recent) > 0 && now.Sub(e.recent[0].at) > pollTimeout+createTime {
 		e.recent = e.recent[1:]
 	}
-	e.recent = append(e.recent, taking{now, bytes})
+	e.recent = append(e.recent, spaceChange{now, bytes})
 }
 
 // correct adjusts the estimate to the free space that the node had some time after asked. That figure may or
 // may not include the segments created or removed around then, so the estimate changes as little as possible.
 func (e *spaceEstimate) correct(free int64, asked time.Time) {
-	least, most := free, free
+	low, high := free, free
 	for _, t := range e.recent {
 		if t.bytes > 0 && asked.Sub(t.at) < createTime {
-			least -= t.bytes
+			low -= t.bytes
 		} else if t.bytes < 0 && !t.at.Before(asked) {
-			most -= t.bytes
+			high -= t.bytes
 		}
 	}
-	e.free, e.base = min(max(e.free-(e.taken-e.base), least), most), e.taken
+	e.free, e.base = min(max(e.free-(e.taken-e.base), low), high), e.taken
 }
 
 func (v *spaceView) init() {
@@ -160,7 +160,7 @@ func (n *Nodes) Account(set atoll.CopysetID, bytes int64) {
 	}
 }
 
-// estimate is Space, and reports whether it is time to ask the nodes.
+// estimate returns the list for Space, and reports whether it is time to poll the nodes.
 func (n *Nodes) estimate() (list []NodeSpace, due bool) {
 	st, now := n.catalog.State(), time.Now()
 	list = make([]NodeSpace, 0, len(st.Nodes))
@@ -182,13 +182,13 @@ func (n *Nodes) estimate() (list []NodeSpace, due bool) {
 }
 
 // minSpace returns the space of the fullest of some nodes; zeros if none has reported.
-func (n *Nodes) minSpace(ids []atoll.NodeID) (least NodeSpace) {
+func (n *Nodes) minSpace(ids []atoll.NodeID) (fullest NodeSpace) {
 	for _, s := range n.Space() {
 		if slices.Contains(ids, s.ID) {
-			least = s
+			fullest = s
 		}
 	}
-	return least
+	return fullest
 }
 
 func (n *Nodes) kickPoll() {

@@ -42,8 +42,8 @@ func (s *Service) command(job Job) *exec.Cmd {
 	}
 }
 
-// startHelper starts a volume's helper and returns its first line. The helper writes to files,
-// since a pipe would break with the plugin.
+// startHelper starts a volume's helper and returns its first line of output. The helper writes to files, since a pipe
+// would break when the plugin exits.
 func (s *Service) startHelper(ctx context.Context, v *volume, job Job) ([]byte, error) {
 	job.Name, job.VolumeID, job.NodeID, job.Lock = v.Name, v.ID, s.o.NodeID, v.file(lockFile)
 	output, err := os.Create(v.file(outputFile))
@@ -96,8 +96,9 @@ func helperError(log string, ended error) error {
 	return errors.New(last.Error.Message)
 }
 
-// helper asks the kernel who has the volume's lock, so a reused process ID cannot mislead. The ID is 0 for a helper
-// that is outside the plugin's PID namespace. If the check fails, the helper counts as alive.
+// helper returns the process ID of the volume's helper. It asks the kernel who holds the volume's lock, so a reused
+// process ID cannot mislead. The ID is 0 for a helper that is outside the plugin's PID namespace. If the check fails,
+// the helper counts as alive.
 func (v *volume) helper() (pid int, alive bool) {
 	f, err := os.Open(v.file(lockFile))
 	if err != nil {

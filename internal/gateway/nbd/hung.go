@@ -9,9 +9,8 @@ import (
 	"github.com/atollstore/atoll/internal/budget"
 )
 
-// The memory of a request cannot be taken back while its device hangs, and a few such devices can
-// hold a whole share. So that the others go on, each device may then have bypassBytes, or one
-// larger request, beyond the share.
+// The memory of a request cannot be reclaimed while its device hangs, and a few such devices can hold a whole share. So
+// that the others go on, each device may then have bypassBytes, or one larger request, beyond the share.
 const bypassBytes = 2 << 20
 
 // cohort counts what is still held of the grants that were made in one period.

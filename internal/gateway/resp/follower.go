@@ -18,7 +18,7 @@ import (
 const (
 	// sourceTimeout is how long the source may be silent. It pings its replicas every 10 s.
 	sourceTimeout = 2 * time.Minute
-	// ackEvery is how often the source is told what is durable here, which its WAIT counts on.
+	// ackEvery is how often the durable offset is reported to the source, whose WAIT depends on it.
 	ackEvery = 200 * time.Millisecond
 	// The pause before a new connection doubles between these.
 	firstRetry = 250 * time.Millisecond

@@ -9,9 +9,9 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-// The loop hears of all changes of a tracked database from a feed, whoever makes them. An
-// invalidation need not wait until its change is durable, as the read that it causes will. But it
-// must not overtake the reply that it makes stale (Q7), so it is pending until the round ends.
+// The loop receives all changes of a tracked database from a feed, whoever makes them. An invalidation need not wait
+// until its change is durable, as the read that it causes will. But it must not overtake the reply that it makes stale
+// (Q7), so it is pending until the round ends.
 
 const (
 	// maxTrackedBytes bounds the keys that a server remembers for all clients. Beyond it, some keys

@@ -143,8 +143,8 @@ func (t *tracker) loseRemote() {
 	}
 }
 
-// passCaching puts a cachingMark before the request that was just added, if it needs one. If the
-// request is taken back, this server reads the mark too.
+// passCaching puts a cachingMark before the request that was just added, if it needs one. If the request is withdrawn,
+// this server reads the mark too.
 func (c *conn) passCaching() {
 	if f := c.far; c.tracker != nil && c.tracker.caching && !f.untracked {
 		f.request = slices.Insert(f.request, f.starts[len(f.starts)-1], appendRequest(nil, []byte(cachingMark))...)

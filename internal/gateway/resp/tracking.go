@@ -66,7 +66,7 @@ func (c *conn) clientTracking(a [][]byte) {
 		c.ok()
 	case !is(a[0], "on"):
 		c.fail(msgSyntax)
-	case c.multi != nil: // The primary would hear of it too late for the reads that follow.
+	case c.multi != nil: // The primary would receive it too late for the reads that follow.
 		c.fail("ERR CLIENT TRACKING ON is not allowed inside a transaction")
 	default:
 		c.beginTracking(o)

@@ -20,7 +20,9 @@ import (
 // no memory for each key, and reads no values. The file does not outlive the load, and its volume
 // has checksums.
 //
-//	name = bytes shared with the name before:2 other bytes:2 position:8 those bytes
+//	name = shared:2 length:2 position:8 suffix
+//
+// A name is the first shared bytes of the previous name, followed by the length bytes of suffix.
 type nameLog struct {
 	index       *pebblefs.Index
 	admit       func(bytes int64) error
@@ -33,8 +35,8 @@ type nameLog struct {
 
 const (
 	nameHead = 12
-	// A key above maxName bytes is logged as namePrefix bytes, its SHA-256, and a byte 0xff before
-	// both. So merging needs little memory for each segment.
+	// A key longer than maxName is logged as the byte 0xff, its first namePrefix bytes and its SHA-256, so that merging
+	// needs little memory for each segment.
 	maxName    = 1024
 	namePrefix = 256
 	digested   = 0xff

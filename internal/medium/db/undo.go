@@ -2,9 +2,9 @@ package db
 
 import "slices"
 
-// A unit that may be rolled back does not wait for the changes before it to be given to the index. It saves
-// each of their records when it first looks at it. So a thousand scripts that change the same keys between
-// two syncs write them a few times, not a thousand.
+// A unit is a group of changes that is atomic in a crash. One that may be rolled back does not wait until earlier
+// changes are written to the index. Instead it saves each dirty record when it first reads it. So a thousand scripts
+// that change the same keys between two syncs write them a few times, not a thousand.
 
 // A unit begins with at most this many changed records and bytes, since each walk examines them all.
 const (
@@ -70,21 +70,21 @@ func (tx *Tx) whole(fn func() error) error {
 		tx.db.publish(tx.withheld...)
 		return nil
 	}
-	tx.takeBack()
+	tx.rollBackUnit()
 	before.seq = tx.counters.seq
 	tx.counters = before
 	return err
 }
 
-// mayShareBatch reports whether a unit may begin beside the changes before it. The volume hears
-// of changes only with their batch, so Fits is right only if those could not fill it.
+// mayShareBatch reports whether a unit may join the batch of the changes before it. The volume counts changes only when
+// their batch is written, so Fits is right only if the pending ones cannot fill the volume.
 func (tx *Tx) mayShareBatch() bool {
 	return len(tx.dirty) <= maxUndoRecords && tx.size-tx.appliedSize <= maxUndoBytes && !tx.cleared &&
 		tx.undo.unit != 0 && tx.db.fits(tx.admitted+2*maxUndoBytes)
 }
 
-// takeBack restores the records in memory to their state before the unit.
-func (tx *Tx) takeBack() {
+// rollBackUnit restores the records in memory to their state before the unit.
+func (tx *Tx) rollBackUnit() {
 	u := &tx.undo
 	if tx.cleared { // The records that were read since the clear are wrong too.
 		clear(tx.recs)
@@ -112,7 +112,7 @@ func (tx *Tx) takeBack() {
 	}
 }
 
-// beforeClear keeps the records of earlier units for takeBack.
+// beforeClear keeps the records of earlier units for rollBackUnit.
 func (tx *Tx) beforeClear() {
 	if u := &tx.undo; tx.tentative && !tx.cleared {
 		u.cleared, u.earlier = slices.Clone(tx.dirty[:u.earlier]), 0

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// The client with the lease caches each answer for a limited time. While its cache cannot be
-// invalidated, other clients' changes wait until that time is over (F6).
+// The client with the cache lease caches each answer for a limited time. While its cache cannot be invalidated, other
+// clients' changes wait until that time is over (F6).
 
 const (
 	// MaxCacheTime is the longest time that GrantCache returns.
@@ -56,12 +56,12 @@ func (f *FS) AwaitCacheExpiry() {
 	<-time.After(time.Duration(f.grants.current.Load()) - time.Since(f.opened))
 }
 
-// inheritGrants accounts for what the previous opening may have granted just before this one began.
+// inheritGrants accounts for grants that may have been made just before the file system was last closed or crashed.
 func (f *FS) inheritGrants() {
 	f.grants.current.Store(int64(MaxCacheTime + cacheMargin))
 }
 
-// retireGrants is called before a client loses the lease.
+// retireGrants records the current grants as those of a former holder. It is called before a client loses the lease.
 func (f *FS) retireGrants() { raise(&f.grants.former, f.grants.current.Load()) }
 
 // awaitUnreachableCaches returns when every cache of another client can be invalidated or has expired.

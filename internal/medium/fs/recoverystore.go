@@ -118,7 +118,7 @@ func (f *FS) hideRecoveries(hide bool) error {
 	return f.storeRecoveries(nil)
 }
 
-// loadRecoveries attaches the sessions that the previous opening has left, as crashed ones unless
+// loadRecoveries attaches the sessions that remain from when the file system was last open, as crashed ones unless
 // loadSessions has parked them.
 func (f *FS) loadRecoveries() error {
 	found := false

@@ -344,8 +344,8 @@ func (f *FS) unpark(id uint64, o ClientOptions) (*Client, error) {
 	return c, nil
 }
 
-// CaughtUp says that the kernel of a resumed client has heard of all that it missed. Only now may
-// its programs get the locks that others gave back meanwhile. After an error, close the client.
+// CaughtUp says that the kernel of a resumed client has been notified of all that it missed. Only now may its programs
+// get the locks that others released meanwhile. After an error, close the client.
 func (c *Client) CaughtUp() error {
 	s, t := c.session, &c.f.locks
 	t.mu.Lock()

@@ -280,8 +280,8 @@ func (f *FS) saveSessions() error {
 	return f.index.sync()
 }
 
-// loadSessions parks the sessions that the previous opening has left, and returns the inodes that
-// may still get a name. It removes the record, so that no version has it.
+// loadSessions parks the sessions that remain from when the file system was last open, and returns the inodes that may
+// still get a name. It removes the record, so that no version has it.
 func (f *FS) loadSessions() (temps []uint64, err error) {
 	v, err := f.index.get([]byte{keySessions})
 	if err == ErrNotExist {

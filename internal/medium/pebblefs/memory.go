@@ -31,7 +31,7 @@ type Memory struct {
 
 var _ budget.Cache = (*Memory)(nil)
 
-// NewMemory returns a cache that takes its size from blocks, with memtables from tables.
+// NewMemory returns a cache that draws on the share blocks. Memtables draw on the share tables.
 func NewMemory(blocks, tables *budget.Share) *Memory {
 	m := &Memory{cache: pebble.NewCache(blocks.Ceiling()), tables: tables}
 	m.mu.release = func() {}
@@ -60,8 +60,8 @@ func (m *Memory) Used() int64 {
 	return m.cache.Size()
 }
 
-// Resize implements budget.Cache. Pebble takes memtables out of the cache's size; they have a
-// share of their own, and so are added.
+// Resize implements budget.Cache. Pebble subtracts memtables from the cache's capacity. They have a share of their own,
+// so Resize adds their size back.
 func (m *Memory) Resize(bytes int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -76,10 +76,10 @@ func (m *Memory) Resize(bytes int64) {
 // MinMemtable returns the smallest memtable size that an index gets.
 func (m *Memory) MinMemtable() int64 { return min(max(m.tables.Limit()/256, minMemtable), maxMemtable) }
 
-// TakeMemtable returns the size of the memtables of an index that is opened, and a function that releases
-// them. Pebble cannot change the size later, so each index gets a part of what the others left, in ninths. It
-// keeps two: one that it fills, and one that it flushes or will use again.
-func (m *Memory) TakeMemtable(ninths int64) (size int64, give func()) {
+// TakeMemtable returns the size of the memtables of an index that is opened, and a function that releases them. Pebble
+// cannot change the size later, so each index gets ninths/9 of what the others left. An index keeps two memtables: one
+// that it fills, and one that it flushes or will use again.
+func (m *Memory) TakeMemtable(ninths int64) (size int64, release func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	size = min(max((m.tables.Limit()-m.tables.Used())*ninths/9, m.MinMemtable()), maxMemtable)

@@ -14,8 +14,8 @@ import (
 const (
 	// poolLook is how old the sums over a pool's volumes may be.
 	poolLook = 50 * time.Millisecond
-	// stallTime is how long reclaim may stand still before nobody waits for it. After
-	// stallKept without a waiter it gets another chance.
+	// stallTime is how long reclaim may make no progress before nobody waits for it. After stallKept without a waiter
+	// it gets another chance.
 	stallTime = 6 * time.Second
 	stallKept = 30 * time.Second
 	// quietTime is how long a volume must have had no write to count as idle.

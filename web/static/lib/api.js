@@ -10,7 +10,7 @@ export class UserError extends Error {
    */
   constructor(message, { code = '', hint = '', status = 0 } = {}) {
     super(message)
-    this.code = code // such as NOT_EXIST
+    this.code = code // An example is NOT_EXIST.
     this.hint = hint
     this.status = status
   }
@@ -115,7 +115,7 @@ export async function* chunksOf(response) {
       yield value
     }
   } finally {
-    reader.cancel().catch(() => {}) // fails only with the error that was thrown above
+    reader.cancel().catch(() => {}) // This fails only with the error that was thrown above.
   }
 }
 

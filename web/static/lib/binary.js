@@ -21,7 +21,7 @@ export function toBase64(bytes) {
 
 /**
  * @param {Uint8Array} bytes
- * @param {string} [prefix] of each byte
+ * @param {string} [prefix] the text before each byte
  * @param {string} [separator]
  * @returns {string}
  */

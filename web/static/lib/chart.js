@@ -63,7 +63,7 @@ export class Chart {
    * @param {object} options
    * @param {string} options.title
    * @param {(value: number) => string} options.format
-   * @param {number} options.least the top of the axis while all values are small
+   * @param {number} options.minTop the top of the axis while all values are small
    * @param {boolean} [options.binary] values are bytes
    */
   constructor(options) {
@@ -87,8 +87,8 @@ export class Chart {
   /** @param {ChartData} data */
   show(data) {
     this.#data = data
-    const { format, least, binary = false } = this.options
-    const ticks = valueTicks(Math.max(least, ...data.series.flatMap(series => series.values.map(value => value ?? 0))), binary)
+    const { format, minTop, binary = false } = this.options
+    const ticks = valueTicks(Math.max(minTop, ...data.series.flatMap(series => series.values.map(value => value ?? 0))), binary)
     const height = (/** @type {number} */ value) => 100 - 100 * value / ticks[ticks.length - 1]
     fill(this.#values, ticks.map(value => h('span', { style: { top: `${height(value)}%` } }, value ? format(value) : '0')))
     fill(this.#times, timeTicks(data.from, data.to).filter(time => this.#left(time) < 96).map(time =>

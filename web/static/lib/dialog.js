@@ -7,7 +7,7 @@ import { select } from './widgets.js'
  * @typedef {object} Field
  * @property {string} name
  * @property {string} label
- * @property {string} [value] of a checkbox, anything but "" checks it
+ * @property {string} [value] the initial value; anything but "" checks a checkbox
  * @property {'text' | 'password' | 'checkbox'} [type]
  * @property {Array<[string, string]>} [options] values and texts to choose from
  * @property {string} [placeholder]

@@ -9,7 +9,7 @@ export function mediumLink(name) {
 }
 
 /**
- * @param {string} name of a database: NAME or NAME@VERSION
+ * @param {string} name the name of a database: NAME or NAME@VERSION
  * @returns {string}
  */
 export function keysLink(name) {
@@ -17,7 +17,7 @@ export function keysLink(name) {
 }
 
 /**
- * @param {string} name of a file system: NAME or NAME@VERSION
+ * @param {string} name the name of a file system: NAME or NAME@VERSION
  * @param {string} [encodedPath] a directory, percent-encoded, without a leading slash
  * @returns {string}
  */

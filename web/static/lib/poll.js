@@ -26,7 +26,7 @@ export function poller(seconds, signal, load) {
   const banner = h('p', { class: 'banner warn stale', role: 'alert' })
   signal.addEventListener('abort', () => banner.remove())
   let running = Promise.resolve()
-  let denied = false // ends the repetition, because the server logs each refusal as an event
+  let denied = false // A refusal ends the polling, because the server logs each one as an event.
 
   const warn = (/** @type {string} */ reason) => {
     if (signal.aborted) return

@@ -19,7 +19,7 @@ import { button } from './widgets.js'
 /**
  * @template Row
  * @typedef {object} TableOptions
- * @property {[string, string]} [noun] for one row and for several; the footer counts them
+ * @property {[string, string]} [noun] the words for one row and for several; the footer counts them
  * @property {Array<Column<Row> | false>} columns
  * @property {(row: Row) => string} key identifies a row
  * @property {Child} empty shown while there are no rows

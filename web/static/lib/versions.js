@@ -4,7 +4,7 @@ import { call } from './api.js'
 /** @typedef {import('./types.js').Version} Version */
 
 /**
- * @param {string} name of a medium
+ * @param {string} name the name of a medium
  * @param {AbortSignal} signal
  * @returns {Promise<{versions: Version[], currentParent: string | undefined}>} the versions that
  *   users see, newest first. Each parent is one of them, or undefined.

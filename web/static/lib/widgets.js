@@ -117,7 +117,7 @@ export function command(text) {
 }
 
 /**
- * @param {string} label for screen readers
+ * @param {string} label the name for screen readers
  * @param {Array<[string, string]>} options values and their texts
  * @param {string} value
  * @param {(value: string) => void} [changed]

@@ -19,7 +19,7 @@ import { kinds } from './media/kinds.js'
  * @property {import('../lib/types.js').Kind} [mediumKind]
  */
 
-const maxEvents = 5000 // as many as the cluster keeps
+const maxEvents = 5000 // The cluster keeps this many.
 
 // Servers record events with some delay, so each request overlaps the one before.
 const overlapMilliseconds = 60_000

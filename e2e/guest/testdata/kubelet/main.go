@@ -195,7 +195,7 @@ func main() {
 			return len(health) > 0 && health[0].Reason == "HelperDied"
 		})
 	}
-	held, dead := must(os.Open(c.target)), c.device() // as a container holds its mount
+	held, dead := must(os.Open(c.target)), c.device() // A container holds its mount in the same way.
 	killHelper()
 	c.unpublish()
 	c.publish()

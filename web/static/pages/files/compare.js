@@ -9,7 +9,7 @@ import { showPath } from './paths.js'
 /** @typedef {{mark: ' ' | '-' | '+', text: string}} Line */
 
 const maxBytes = 256 * 1024
-const maxComparisons = 4_000_000 // of lines; beyond it, all lines between the first and last change count as changed
+const maxComparisons = 4_000_000 // Beyond this many line comparisons, all lines between the first and last change count as changed.
 const maxShownLines = 5000
 const contextLines = 3
 

@@ -107,7 +107,7 @@ export async function showDirectory(root, buttons, place, signal) {
     type: 'file', multiple: true, hidden: true,
     onchange: () => {
       const files = [...picker.files ?? []].map(file => ({ file, path: file.name }))
-      picker.value = '' // so that the same files can be chosen again
+      picker.value = '' // This lets the user choose the same files again.
       attempt(() => send(files))
     },
   })

@@ -43,7 +43,7 @@ export function acceptDrops(target, signal, receive) {
     if (!event.dataTransfer?.types.includes('Files')) return
     event.preventDefault()
     target.classList.remove('drop')
-    const entries = [...event.dataTransfer.items].map(item => item.webkitGetAsEntry()) // only possible during the event
+    const entries = [...event.dataTransfer.items].map(item => item.webkitGetAsEntry()) // The entries can be read only during the event.
     attempt(async () => {
       /** @type {LocalFile[]} */
       const files = []

@@ -29,7 +29,7 @@ function breadcrumbs({ medium, name, path }, query) {
 /**
  * @param {string} label
  * @param {string} none the text of the first option
- * @param {string} prefix of the other options
+ * @param {string} prefix the text before the other options
  * @param {Version[]} versions
  * @param {string} chosen
  * @param {(version: string) => string} link

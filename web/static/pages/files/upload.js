@@ -110,7 +110,7 @@ export async function upload(place, files) {
   const total = uploads.reduce((sum, { file }) => sum + file.size, 0)
   const failures = []
   let stored = 0
-  let finished = 0 // bytes
+  let finished = 0 // This counts bytes.
   for (const [i, item] of uploads.entries()) {
     const progress = (/** @type {number} */ sent) => {
       if (!panel.isConnected) transfer.abort() // the user has logged out

@@ -29,7 +29,7 @@ function latency(time) {
 
 /**
  * @param {Point[]} points
- * @param {Array<[Amount, string]>} amounts with their labels
+ * @param {Array<[Amount, string]>} amounts the fields to plot, with their labels
  * @param {boolean} perSecond
  * @returns {Series[]}
  */
@@ -58,10 +58,10 @@ function operationSeries(points, value) {
  * @returns {Promise<void>}
  */
 export async function historyCharts(element, params, signal) {
-  const throughput = new Chart({ title: 'Throughput', format: value => `${bytes(value)}/s`, least: 4096, binary: true })
-  const operations = new Chart({ title: 'Operations', format: value => `${count(value)}/s`, least: 4 })
-  const latencies = new Chart({ title: 'Mean latency', format: latency, least: 40e-6 })
-  const space = new Chart({ title: 'Raw space in use', format: bytes, least: 4 << 20, binary: true })
+  const throughput = new Chart({ title: 'Throughput', format: value => `${bytes(value)}/s`, minTop: 4096, binary: true })
+  const operations = new Chart({ title: 'Operations', format: value => `${count(value)}/s`, minTop: 4 })
+  const latencies = new Chart({ title: 'Mean latency', format: latency, minTop: 40e-6 })
+  const space = new Chart({ title: 'Raw space in use', format: bytes, minTop: 4 << 20, binary: true })
 
   let chosen = ranges.some(([value]) => value === params.get('range'))
   let refresh = async () => {}
@@ -79,7 +79,7 @@ export async function historyCharts(element, params, signal) {
     const points = answer.points ?? []
     const frame = { from: Date.parse(answer.from), to: Date.parse(answer.to), step: 1000 * seconds(answer.step), times: points.map(point => Date.parse(point.time)) }
     const [shortest] = ranges[0]
-    if (!chosen && frame.times.every(time => time > frame.to - 1000 * seconds(shortest))) { // a new cluster
+    if (!chosen && frame.times.every(time => time > frame.to - 1000 * seconds(shortest))) { // The cluster is younger than the shortest range.
       range.value = shortest
       frame.from = frame.to - 1000 * seconds(shortest)
     }

@@ -10,7 +10,7 @@ import { attempt } from '../../lib/widgets.js'
  */
 
 export class Pager {
-  /** @type {Place[]} of the page that is shown, and of those before it */
+  /** @type {Place[]} where the shown page and those before it begin */
   #places = []
   /** @type {Place | undefined} */
   #following

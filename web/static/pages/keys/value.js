@@ -30,7 +30,7 @@ export function sizeOf({ type, length = '0' }) {
 /**
  * Shows bytes of which the server may have sent only the beginning.
  * @param {string | undefined} base64
- * @param {string | undefined} length of all
+ * @param {string | undefined} length the length of the whole value
  * @param {boolean} [lines]
  * @returns {Array<string | HTMLElement | false>}
  */

@@ -16,7 +16,7 @@ import { redundancyField } from './redundancy.js'
 const maxNamesInCommand = 8
 
 /**
- * @param {Medium[]} media of one kind
+ * @param {Medium[]} media the media, all of one kind
  * @returns {string} a name, or how many they are
  */
 function subject(media) {

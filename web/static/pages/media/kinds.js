@@ -2,7 +2,7 @@
 
 /**
  * @typedef {object} KindInfo
- * @property {string} path of the page that lists them
+ * @property {string} path the path of the page that lists them
  * @property {string} title
  * @property {string} noun
  * @property {string} about

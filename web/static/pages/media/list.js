@@ -93,7 +93,7 @@ async function countMissing(media, signal) {
   const names = media.filter(medium => medium.mappedBytes === undefined).map(medium => medium.name)
   if (names.length === 0) return false
   /** @type {{volumes?: Medium[]}} */
-  const { volumes = [] } = await call('VolumeService/CountMedia', { names }, signal).catch(() => ({})) // then the "?" stays
+  const { volumes = [] } = await call('VolumeService/CountMedia', { names }, signal).catch(() => ({})) // After an error the "?" stays.
   for (const { id, mappedBytes, versions } of volumes) Object.assign(media.find(medium => medium.id === id) ?? {}, { mappedBytes, versions })
   return volumes.length > 0
 }

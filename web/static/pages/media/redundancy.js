@@ -19,7 +19,7 @@ function describe(setting) {
 
 /**
  * A field with the settings that the cluster has enough nodes for.
- * @param {string} [current] of an existing medium
+ * @param {string} [current] the redundancy of an existing medium
  * @returns {Promise<import('../../lib/dialog.js').Field>}
  */
 export async function redundancyField(current) {

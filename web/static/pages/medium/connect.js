@@ -49,7 +49,7 @@ function fileSystemSnippets({ name }) {
  */
 export function databaseSnippets({ name }, address) {
   const [, listening, port] = /^\[?(.*?)\]?:(\d+)$/.exec(address) ?? []
-  const loopback = /^(127\.|::1$)/.test(listening) // where clients need neither TLS nor a login
+  const loopback = /^(127\.|::1$)/.test(listening) // On loopback, clients need neither TLS nor a login.
   const host = ['', '::', '0.0.0.0'].includes(listening) ? location.hostname.replace(/^\[|\]$/g, '') : listening
   const login = !loopback && ['--tls', '--cacert', 'ca.pem', '--user', currentSession()?.user ?? '', '--askpass']
   const database = /[\s"'\\]/.test(name) ? JSON.stringify(name) : name

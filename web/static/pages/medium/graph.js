@@ -4,7 +4,7 @@ import { svg } from '../../lib/dom.js'
 
 /**
  * @typedef {object} GraphRow
- * @property {number} lane of the row's dot
+ * @property {number} lane the lane of the row's dot
  * @property {boolean} hasChildren a line arrives at the dot from above
  * @property {number | undefined} parentLane where the line to the parent leaves the row
  * @property {number[]} passing the lanes whose lines pass the row
@@ -36,7 +36,7 @@ const maxLaneWidth = 16
 
 /**
  * @param {GraphRow} row
- * @param {number} lanes of the whole graph
+ * @param {number} lanes the number of lanes in the whole graph
  * @param {string} dotClass
  * @returns {SVGElement[]} a spacer that gives the cell its width, and the drawing that fills it
  */

@@ -50,7 +50,7 @@ export function nodeActions(node, all, demo, refresh) {
 }
 
 /**
- * @param {string} host of the server that answers
+ * @param {string} host the host of the server that answers
  * @param {boolean} demo
  * @param {Refresh} refresh
  * @returns {Promise<unknown>}
@@ -69,7 +69,7 @@ export function addDisk(host, demo, refresh) {
 }
 
 /**
- * @param {string} address of the API of the server that answers
+ * @param {string} address the address of the API of the server that answers
  * @returns {Promise<void>}
  */
 export async function addMachine(address) {
