@@ -172,7 +172,7 @@ func TestRemoteDirectory(t *testing.T) {
 	store, key := filepath.Join(dir, "store"), filepath.Join(dir, "key")
 	s.atoll("remote", "keygen", key)
 	remoteRefusals(s, dir, store, key)
-	remoteRights(s)
+	remotePermissions(s)
 	remoteIncrements(s, store)
 	remoteCanceledRestore(s)
 	remoteDamage(s, dir)
@@ -205,7 +205,7 @@ func remoteRefusals(s *server, dir, store, key string) {
 }
 
 // A medium's owner sees the age of its copies, and can do nothing with remotes.
-func remoteRights(s *server) {
+func remotePermissions(s *server) {
 	s.addUser(plainUser, plainPassword)
 	s.create("own", "1M", "--owner", plainUser)
 	task := s.remoteTask("copy", "vault", "own")

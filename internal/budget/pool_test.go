@@ -44,7 +44,7 @@ func settle(p *Pool, other int64) {
 	}
 }
 
-func TestCachesGiveWay(t *testing.T) {
+func TestCachesShrink(t *testing.T) {
 	p := New(1 << 30)
 	var blocks, records greedy
 	p.Share(Blocks).SetCache(&blocks)
@@ -74,7 +74,7 @@ func TestCachesGiveWay(t *testing.T) {
 }
 
 // The limits of requests fall when caches cannot shrink further, and rise when memory is free again.
-func TestRequestsGiveWayLast(t *testing.T) {
+func TestRequestLimitsShrinkLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := New(1 << 30)
 		s := p.Share(Redis)

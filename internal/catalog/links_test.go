@@ -25,7 +25,7 @@ func linkedState(servers string, cuts []string) *State {
 	return st
 }
 
-func TestWhoGivesWay(t *testing.T) {
+func TestWhichPrimaryHandsOver(t *testing.T) {
 	for _, c := range []struct{ name, servers, cuts, want string }{
 		{"no fault", "abc", "", ""},
 		{"closed inbound", "abc", "ba ca", "ab"},

@@ -12,7 +12,7 @@ import (
 )
 
 // Copysets whose replacement waits do not keep a node from the others.
-func TestWaitingCopysetsTakeTurns(t *testing.T) {
+func TestWaitingCopysetsBlockNoOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := mediumtest.NewCluster(t, 3)
 		defer c.Close()

@@ -14,7 +14,7 @@ import (
 )
 
 // The doctor reports when the CA is due for rotation, whom a rotation waits for, and which users need new certificates.
-func TestJudgeAuthorities(t *testing.T) {
+func TestDiagnoseCARotation(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	ca, err := pki.NewCA(atoll.UUID{1}, now)

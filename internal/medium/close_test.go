@@ -12,7 +12,7 @@ import (
 )
 
 // A medium that could not be closed does not stay with a process that lives on.
-func TestFailedCloseGivesMediumUp(t *testing.T) {
+func TestFailedCloseReleasesMedium(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, c *mediumtest.Cluster) {
 		a, b := c.Owner("a"), c.Owner("b")
 		rec := a.Create("toy", 64)

@@ -347,7 +347,7 @@ func TestStopWaiting(t *testing.T) {
 	})
 }
 
-func TestFencedForGood(t *testing.T) {
+func TestFencedPermanently(t *testing.T) {
 	bubble(t, Options{}, func(t *testing.T, c *cluster, d *Device) {
 		put(t, d, "lost")
 		c.locked(func() { c.refuse = atoll.ErrIdentity; c.cut() })
@@ -383,7 +383,7 @@ func TestFullVolume(t *testing.T) {
 	})
 }
 
-func TestRefusedReplayFailsAtOnce(t *testing.T) {
+func TestRefusedReplayFailsImmediately(t *testing.T) {
 	bubble(t, Options{}, func(t *testing.T, c *cluster, d *Device) {
 		put(t, d, "kept")
 		c.locked(func() { c.memory = nil; c.crash() })

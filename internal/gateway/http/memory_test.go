@@ -50,7 +50,7 @@ type pipeWriter struct {
 
 func (w pipeWriter) Write(p []byte) (int, error) { return w.Conn.Write(p) }
 
-func TestStalledReaderGivesWay(t *testing.T) {
+func TestStalledReaderIsDisconnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		share := budget.NewShare(budget.HTTP, readAhead)
 		conn, client := net.Pipe()

@@ -219,7 +219,7 @@ func (l pipeListener) Close() error   { close(l); return nil }
 func (l pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
 
 // A client that pauses within a request, or takes no reply, is disconnected when others wait.
-func TestStalledClientGivesWay(t *testing.T) {
+func TestStalledClientIsDisconnected(t *testing.T) {
 	tiertest.Standard(t)
 	large := strings.Repeat("x", 1<<20)
 	socket := func(t *testing.T, c net.Conn) io.WriteCloser {

@@ -85,7 +85,7 @@ func TestRequestsWaitForMemory(t *testing.T) {
 }
 
 // The largest request passes a smaller share, even when a client holds that and takes no replies.
-func TestStalledClientGivesWay(t *testing.T) {
+func TestStalledClientIsDisconnected(t *testing.T) {
 	tiertest.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		sh, _ := newShelf("disk", 64<<20)

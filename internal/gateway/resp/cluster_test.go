@@ -351,7 +351,7 @@ func TestPrimaryDies(t *testing.T) {
 }
 
 // A client that leaves while its server looks for the primary takes no element.
-func TestLeaverTakesNothing(t *testing.T) {
+func TestDisconnectedClientPopsNothing(t *testing.T) {
 	c := startCluster(t, 2)
 	near, gone, other := c.dial(0, "alice"), c.dial(1, "alice"), c.dial(1, "alice")
 	gate := make(chan struct{})

@@ -170,7 +170,7 @@ func TestInfoOpensDatabases(t *testing.T) {
 	c.want("v", "GET", "k")
 }
 
-func TestInfoIsNoUse(t *testing.T) {
+func TestInfoDoesNotCountAsUse(t *testing.T) {
 	servers := startCluster(t, 2)
 	servers.dial(0, "alice").want("+OK", "SET", "k", "v")
 	for server := range 2 {

@@ -95,7 +95,7 @@ func TestRefusedForMemory(t *testing.T) {
 }
 
 // A client that sends half a request loses its connection when others wait for its memory.
-func TestStalledClientGivesWay(t *testing.T) {
+func TestStalledClientIsDisconnected(t *testing.T) {
 	tiertest.Standard(t)
 	s := startLimited(t)
 	request := encode("HSET", "h", "f", strings.Repeat("x", int(s.share.Limit()/2)))
@@ -111,7 +111,7 @@ func TestStalledClientGivesWay(t *testing.T) {
 }
 
 // Slow readers of replies that could not wait hold up data commands only, and not for long.
-func TestSlowReadersGiveWay(t *testing.T) {
+func TestSlowReadersAreDisconnected(t *testing.T) {
 	tiertest.Standard(t)
 	s := startLimited(t)
 	c, value := dial(t, s.addr), strings.Repeat("x", 1<<20)

@@ -215,7 +215,7 @@ func golden(t testing.TB, server string) []byte {
 	return file
 }
 
-func TestImportTellsWhatItLeavesOut(t *testing.T) {
+func TestImportReportsWhatItSkips(t *testing.T) {
 	o, file := startOurs(t), golden(t, "redis-8.8")
 	if done := o.mustLoad(resp.ImportOptions{Database: 2}, file); done.Keys != 1 || !reflect.DeepEqual(done.Skipped, []int64{0, 3}) {
 		t.Errorf("%+v", done)

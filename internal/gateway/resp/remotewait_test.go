@@ -69,7 +69,7 @@ func TestUnblockAtAnyServer(t *testing.T) {
 }
 
 // A client that waits gets the replies to its earlier commands, and messages.
-func TestBlockedClientHears(t *testing.T) {
+func TestBlockedClientGetsMessages(t *testing.T) {
 	atBothServers(t, func(t *testing.T, dial func(string) *client) {
 		worker, other := dial("alice"), dial("alice")
 		worker.pipeline("PING", "BLPOP jobs 0", "INCR n", "BLPOP jobs 0", "INCR n")

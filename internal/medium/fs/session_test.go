@@ -199,7 +199,7 @@ func TestParkedLease(t *testing.T) {
 }
 
 // A parked session loses its locks after the grace period, and then cannot write under them.
-func TestParkedSessionGivesWay(t *testing.T) {
+func TestParkedSessionLosesLocks(t *testing.T) {
 	r, o := newReopened(t), mountOptions(new([]Lock))
 	c, other := r.Attach(o), r.Attach(ClientOptions{})
 	no(t, c.Lock(t.Context(), Root, wholeFile, nil))
