@@ -3,7 +3,7 @@
 // A Pool has one Share for each row of the table in table.go. There are three kinds:
 //
 //   - Requests hold a Claim on their gateway's share. When that is used up they wait, and
-//     are refused after MaxWait, except those of block devices.
+//     are refused after MaxWait, unless they use WaitUnbounded, as those of NBD do.
 //   - Buffers of media are Parts of a share: each medium may use what the others leave,
 //     and an equal part in any case. Its writers wait for it to drain its own buffers.
 //   - Caches have no memory of their own. Pool.Run gives them what everything else leaves,
