@@ -131,7 +131,7 @@ func (c *Client) Switch(ctx context.Context, address, protocol string) (net.Conn
 	}
 	body, ok := resp.Body.(io.ReadWriteCloser)
 	if resp.StatusCode != http.StatusSwitchingProtocols || !ok {
-		return nil, errors.Join(fmt.Errorf("the server does not support %s; does it run an older release? %w", protocol, atoll.ErrUnsupported), resp.Body.Close())
+		return nil, errors.Join(fmt.Errorf("the server does not support %s; does it run release 0.1.0? %w", protocol, atoll.ErrUnsupported), resp.Body.Close())
 	}
 	s.body = body
 	conn := s.Conn

@@ -224,7 +224,7 @@ func (v *Volume) connectTo(ctx context.Context, addr nbd.Address) (*nbd.Client, 
 	}
 	_, known := c.Attached()
 	if !known && v.attachment.Recorded { // This gateway would let a fenced device write.
-		return nil, errors.Join(fmt.Errorf("gateway %s runs an older release: %w", addr.Addr, atoll.ErrUnsupported), c.Close())
+		return nil, errors.Join(fmt.Errorf("gateway %s runs release 0.1.0: %w", addr.Addr, atoll.ErrUnsupported), c.Close())
 	}
 	// An older gateway has opened the volume by its name, which may belong to another volume by now.
 	if !known && v.last != "" {

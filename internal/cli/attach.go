@@ -168,7 +168,7 @@ func (a *App) Attach(cmd *cobra.Command, volume string, o AttachOptions) error {
 		a.hintFenced(volume, v.Attachments)
 	}
 	if at.ID == "" && (o.Exclusive || o.Force) {
-		a.Hint("the primary of %s runs an older release, which does not keep other machines from attaching it", volume)
+		a.Hint("the primary of %s runs release 0.1.0, which does not keep other machines from attaching it", volume)
 	}
 	if o.mkfs != "" {
 		err = a.formatIfBlank(cmd.Context(), v, at.Device, o.mkfs)

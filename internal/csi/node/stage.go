@@ -225,7 +225,7 @@ func (s *Service) attach(ctx context.Context, v *volume) error {
 		return fmt.Errorf("read the helper's answer: %w", err)
 	}
 	if attached.ID == "" {
-		return fmt.Errorf("its primary runs an older release, which cannot keep it to one node: %w", atoll.ErrUnsupported)
+		return fmt.Errorf("its primary runs release 0.1.0, which cannot keep it to one node: %w", atoll.ErrUnsupported)
 	}
 	var stat unix.Stat_t
 	if err := unix.Stat(attached.Device, &stat); err != nil {
