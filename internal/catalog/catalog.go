@@ -144,7 +144,7 @@ func (c *Catalog) Init(ctx context.Context, want Cluster) (Cluster, error) {
 // It reports whether the transaction was done; Got is as it was before it, or
 // why it was not.
 func (c *Catalog) commit(ctx context.Context, w string, t Txn) (TxnResult, bool, error) {
-	start, unknown, wait := time.Now(), false, retryWait
+	start, unknown, backoff := time.Now(), false, retry.NewBackoff(retryWait, retryMax)
 	before := c.rev()
 	defer func() { c.metrics.took(time.Since(start).Seconds()) }()
 	for limit := tryFirst; ; limit = min(2*limit, tryTimeout) {
@@ -181,10 +181,9 @@ func (c *Catalog) commit(ctx context.Context, w string, t Txn) (TxnResult, bool,
 		}
 		unknown = true
 		c.metrics.noAnswer()
-		if retry.Sleep(ctx, wait) != nil {
+		if backoff.Wait(ctx) != nil {
 			return res, false, fmt.Errorf("%w: %w", atoll.ErrTimeout, err)
 		}
-		wait = min(2*wait, retryMax)
 	}
 }
 
@@ -230,7 +229,7 @@ func (c *Catalog) read(ctx context.Context, keys ...string) ([]KeyValue, error) 
 
 // query runs a transaction that only reads, retrying while the store does not answer.
 func (c *Catalog) query(ctx context.Context, t Txn) (TxnResult, error) {
-	wait := retryWait
+	backoff := retry.NewBackoff(retryWait, retryMax)
 	for limit := tryFirst; ; limit = min(2*limit, tryTimeout) {
 		try, done := context.WithTimeout(ctx, limit)
 		res, err := c.kv.Txn(try, t)
@@ -238,10 +237,9 @@ func (c *Catalog) query(ctx context.Context, t Txn) (TxnResult, error) {
 		if err == nil {
 			return res, nil
 		}
-		if definite(err) || retry.Sleep(ctx, wait) != nil {
+		if definite(err) || backoff.Wait(ctx) != nil {
 			return TxnResult{}, err
 		}
-		wait = min(2*wait, retryMax)
 	}
 }
 

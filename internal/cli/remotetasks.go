@@ -70,12 +70,11 @@ func (a *App) awaitRemoteTask(ctx context.Context, c *api.Client, t *atollv1.Tas
 	}
 	progress := a.NewProgress(client.Printable(name), t.Total)
 	defer progress.Done()
-	answered, pause := time.Now(), 5*time.Millisecond
+	answered, backoff := time.Now(), retry.NewBackoff(5*time.Millisecond, 200*time.Millisecond)
 	for t.State == taskRunning {
-		if retry.Sleep(ctx, pause) != nil {
+		if backoff.Wait(ctx) != nil {
 			return t, ctx.Err()
 		}
-		pause = min(2*pause, 200*time.Millisecond)
 		call, cancel := context.WithTimeout(ctx, a.Timeout)
 		r, err := c.Tasks.GetTask(call, &atollv1.GetTaskRequest{Id: t.Id})
 		cancel()

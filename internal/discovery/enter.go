@@ -37,7 +37,8 @@ type Candidate struct {
 func (s *Service) Enter(ctx context.Context, c Candidate) error {
 	defer s.isNew.Store(false)
 	logged := ""
-	for wait := firstPause; ; wait = min(2*wait, longestPause) {
+	backoff := retry.NewBackoff(firstPause, longestPause)
+	for {
 		joined, obstacle := s.round(ctx, c)
 		if joined {
 			return nil
@@ -50,7 +51,7 @@ func (s *Service) Enter(ctx context.Context, c Candidate) error {
 			logged = obstacle.Error()
 			s.opts.Log.Info("waiting for the cluster", "reason", logged)
 		}
-		if err := retry.Sleep(ctx, wait); err != nil {
+		if err := backoff.Wait(ctx); err != nil {
 			return fmt.Errorf("wait for the cluster: %v: %w", obstacle, err)
 		}
 	}

@@ -105,13 +105,10 @@ func (c *copier) try(ctx context.Context, fn func() error) error {
 		return ctx.Err()
 	}
 	defer func() { <-c.slots }()
-	for wait, begin := 100*time.Millisecond, time.Now(); ; wait = min(2*wait, 3*time.Second) {
+	for backoff, begin := retry.NewBackoff(100*time.Millisecond, 3*time.Second), time.Now(); ; {
 		err := fn()
 		passes := errors.Is(err, atoll.ErrUnreachable) || errors.Is(err, atoll.ErrUnavailable) || errors.Is(err, atoll.ErrClosed) || errors.Is(err, atoll.ErrTimeout)
-		if !passes || time.Since(begin) > patience {
-			return err
-		}
-		if retry.Sleep(ctx, wait) != nil {
+		if !passes || time.Since(begin) > patience || backoff.Wait(ctx) != nil {
 			return err
 		}
 	}

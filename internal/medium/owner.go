@@ -226,12 +226,8 @@ func acquire(ctx context.Context, sem chan struct{}) error {
 
 // sleep waits, at most until ctx ends.
 func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return timeout(ctx.Err())
+	if err := retry.Sleep(ctx, d); err != nil {
+		return timeout(err)
 	}
+	return nil
 }

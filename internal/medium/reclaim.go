@@ -8,6 +8,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/stream"
 )
 
@@ -41,7 +42,7 @@ func (m *Medium) guard(ctx context.Context) {
 func (m *Medium) keep(ctx context.Context) {
 	again := time.NewTimer(time.Hour)
 	defer again.Stop()
-	for pause := time.Second; ; {
+	for backoff := retry.NewBackoff(time.Second, 30*time.Second); ; {
 		select {
 		case <-ctx.Done():
 			return
@@ -54,12 +55,11 @@ func (m *Medium) keep(ctx context.Context) {
 		switch {
 		case err != nil && ctx.Err() == nil:
 			m.log.Warn("manifest not written; retrying", "medium", m.id, "err", err)
-			again.Reset(pause)
-			pause = min(2*pause, 30*time.Second)
+			again.Reset(backoff.Next())
 		case m.lanes[catalog.Hot].rolled.Load() >= 0, m.shardsLeft.Load():
 			again.Reset(time.Second)
 		default:
-			pause = time.Second
+			backoff.Reset()
 		}
 	}
 }

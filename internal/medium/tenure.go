@@ -8,6 +8,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/stream"
 )
 
@@ -92,7 +93,8 @@ func (m *Medium) follow(ctx context.Context) error {
 		return fmt.Errorf("the session of medium %v is lost: %w", m.id, atoll.ErrFenced)
 	}
 	before := m.Info().State
-	for pause := 10 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+	backoff := retry.NewBackoff(10*time.Millisecond, time.Second)
+	for {
 		next, err := m.opts.Next(ctx, old.session)
 		if err != nil {
 			return err
@@ -115,7 +117,7 @@ func (m *Medium) follow(ctx context.Context) error {
 		case errors.Is(err, atoll.ErrFenced), errors.Is(err, atoll.ErrNotExist):
 			return err
 		}
-		if err := sleep(ctx, pause); err != nil {
+		if err := sleep(ctx, backoff.Next()); err != nil {
 			return err
 		}
 	}

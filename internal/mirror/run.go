@@ -11,6 +11,7 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // After a failure the leader waits firstRetry, then twice as long each time, up to lastRetry.
@@ -57,7 +58,7 @@ func (g *Manager) Run(ctx context.Context) {
 // that work has returned has passed since it began, and soon after a failure.
 func (g *Manager) repeat(ctx context.Context, m catalog.Mirror, key func(catalog.Mirror) string, work func(context.Context, catalog.Mirror) (time.Duration, error)) {
 	var done, logged string
-	retry, due := firstRetry, time.NewTimer(0)
+	backoff, due := retry.NewBackoff(firstRetry, lastRetry), time.NewTimer(0)
 	defer due.Stop()
 	for {
 		changed, now := g.cat.Changed(), g.cat.State().Mirrors[m.Name]
@@ -80,15 +81,15 @@ func (g *Manager) repeat(ctx context.Context, m catalog.Mirror, key func(catalog
 		case ctx.Err() != nil:
 			return
 		case err == nil:
-			retry, logged = firstRetry, ""
+			backoff.Reset()
+			logged = ""
 			due.Reset(every - time.Since(begun))
 			continue
 		case err.Error() != logged:
 			logged = err.Error()
 			g.log.Warn("mirror not up to date; retrying", "mirror", m.Name, "err", err)
 		}
-		due.Reset(retry)
-		retry = min(2*retry, lastRetry)
+		due.Reset(backoff.Next())
 	}
 }
 

@@ -19,10 +19,13 @@ func Sleep(ctx context.Context, d time.Duration) error {
 }
 
 // Backoff is a sequence of pauses that double up to a limit. One goroutine at a time may use it.
-type Backoff struct{ next, limit time.Duration }
+type Backoff struct{ first, next, limit time.Duration }
 
 // NewBackoff returns the sequence that begins with first.
-func NewBackoff(first, limit time.Duration) Backoff { return Backoff{first, limit} }
+func NewBackoff(first, limit time.Duration) Backoff { return Backoff{first, first, limit} }
+
+// Reset starts the sequence again.
+func (b *Backoff) Reset() { b.next = b.first }
 
 // Next returns the next pause, for a caller that also waits for something else.
 func (b *Backoff) Next() time.Duration {

@@ -21,6 +21,11 @@ func TestBackoff(t *testing.T) {
 		if want := []float64{1, 3, 7, 12, 17}; !slices.Equal(attempts, want) || time.Since(begun) != 20*time.Second {
 			t.Errorf("attempts at %v s and the end at %v, want %v and 20s", attempts, time.Since(begun), want)
 		}
+		backoff := NewBackoff(time.Second, time.Hour)
+		backoff.Next()
+		if backoff.Reset(); backoff.Next() != time.Second {
+			t.Error("the pauses go on growing after Reset")
+		}
 		if err := Sleep(ctx, 0); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("no pause after the deadline: %v", err)
 		}

@@ -427,7 +427,7 @@ func (s *Server) watchSession(bg context.Context) {
 		s.log.Warn("session lost; registering this server again")
 		s.volumes.DropViews()
 		s.exports.DisconnectVersions()
-		for try := time.Duration(1); ; try = min(2*try, 20) {
+		for backoff := retry.NewBackoff(100*time.Millisecond, 2*time.Second); ; {
 			err := s.openSession(bg, bg)
 			if err == nil {
 				if err = s.disks.Register(bg); err == nil {
@@ -439,7 +439,7 @@ func (s *Server) watchSession(bg context.Context) {
 			select {
 			case <-s.stopping:
 				return
-			case <-time.After(try * 100 * time.Millisecond):
+			case <-time.After(backoff.Next()):
 			}
 		}
 	}

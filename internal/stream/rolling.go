@@ -8,6 +8,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // Times of the work around segments.
@@ -86,22 +87,16 @@ func (w *Writer) registerSegment(no segNo, need demand) event {
 
 // persist records a seal or an abandon, however often it takes.
 func (w *Writer) persist(j catalogJob) error {
-	pause := 10 * time.Millisecond
-	timer := time.NewTimer(pause)
-	defer timer.Stop()
+	backoff := retry.NewBackoff(10*time.Millisecond, time.Second)
 	for {
 		err := w.tryPersist(j)
 		if err == nil || w.ctx.Err() != nil || isFinal(err) {
 			return err
 		}
 		w.log.Warn("segment record not written", "seg", j.fx.id, "err", err)
-		timer.Reset(pause)
-		select {
-		case <-timer.C:
-		case <-w.ctx.Done():
+		if backoff.Wait(w.ctx) != nil {
 			return err
 		}
-		pause = min(2*pause, time.Second)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // ServerOptions says what a Server serves.
@@ -126,11 +127,11 @@ func (s *Server) listLocked() []*session {
 }
 
 func (s *Server) accept() {
-	wait := backoffMin
+	backoff := retry.NewBackoff(backoffMin, backoffMax)
 	for {
 		raw, err := s.o.Listener.Accept()
 		if err == nil {
-			wait = backoffMin
+			backoff.Reset()
 			s.admit(raw)
 			continue
 		}
@@ -147,9 +148,8 @@ func (s *Server) accept() {
 		select {
 		case <-s.done:
 			return
-		case <-time.After(wait):
+		case <-time.After(backoff.Next()):
 		}
-		wait = min(2*wait, backoffMax)
 	}
 }
 

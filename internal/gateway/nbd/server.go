@@ -15,6 +15,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/budget"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // TLSMode says what part TLS plays on a server.
@@ -129,20 +130,19 @@ func (o *Options) setDefaults() {
 
 // accept takes connections until the listener is closed.
 func (s *Server) accept(l net.Listener) {
-	delay := 5 * time.Millisecond
+	backoff := retry.NewBackoff(5*time.Millisecond, time.Second)
 	for {
 		nc, err := l.Accept()
 		switch {
 		case err == nil:
-			delay = 5 * time.Millisecond
+			backoff.Reset()
 			s.wg.Go(func() { s.ServeConn(nc) })
 		case s.draining.Load() || errors.Is(err, net.ErrClosed):
 			return
 		default: // such as too many open files: wait, it may pass
 			s.o.Log.Warn("connection not accepted", "addr", l.Addr().String(), "err", err)
 			select {
-			case <-time.After(delay):
-				delay = min(2*delay, time.Second)
+			case <-time.After(backoff.Next()):
 			case <-s.drain:
 				return
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/rdb"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 const (
@@ -134,13 +135,14 @@ func (f *follower) run(ctx context.Context) {
 		f.held.leave()
 		log.Info("database follows no more", "offset", f.status().offset())
 	}()
-	for pause := firstRetry; ; pause = min(2*pause, lastRetry) {
+	backoff := retry.NewBackoff(firstRetry, lastRetry)
+	for {
 		err := f.connect(ctx)
 		if ctx.Err() != nil {
 			return
 		}
 		if f.status().phase == phaseConnected {
-			pause = firstRetry
+			backoff.Reset()
 		}
 		if errors.Is(err, errOtherDatabase) || errors.Is(err, atoll.ErrUnavailable) && f.held.DB.Err() == nil {
 			// A new snapshot helps.
@@ -154,7 +156,7 @@ func (f *follower) run(ctx context.Context) {
 		}
 		f.enter(phaseConnect, err)
 		log.Warn("database reconnects to its source", "err", err)
-		if !f.wait(ctx, pause) {
+		if !f.wait(ctx, backoff.Next()) {
 			return
 		}
 	}
@@ -162,12 +164,7 @@ func (f *follower) run(ctx context.Context) {
 
 // wait sleeps for pause, and reports whether replication should continue.
 func (f *follower) wait(ctx context.Context, pause time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(pause):
-		return f.held.DB.Err() == nil
-	}
+	return retry.Sleep(ctx, pause) == nil && f.held.DB.Err() == nil
 }
 
 // forget lets the commands that were sent finish, and gives up the position.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // A link is a connection on which this server subscribes, at another one, to all that the clients of one user have
@@ -197,24 +198,23 @@ func (set *linkSet) await(version uint64) {
 
 // keep keeps a link connected until ctx ends.
 func (set *linkSet) keep(ctx context.Context, l *link, peer *Elsewhere) {
-	for pause := farPause; ; pause = min(2*pause, linkPauseMax) {
+	backoff := retry.NewBackoff(farPause, linkPauseMax)
+	for {
 		f, err := peer.begin(ctx, guest{User: set.user, DB: "db0", Proto: 3, Link: true})
 		if err == nil {
 			err = set.serve(ctx, l, f)
 		}
 		set.mu.Lock()
 		if l.confirmed > 0 {
-			pause = farPause
+			backoff.Reset()
 		}
 		l.changed, l.confirmed, l.down = nil, 0, true
 		set.notify()
 		set.mu.Unlock()
-		select {
-		case <-time.After(pause):
-			set.s.log.Debug("no link for messages from another server; retrying", "user", set.user, "err", err)
-		case <-ctx.Done():
+		if backoff.Wait(ctx) != nil {
 			return
 		}
+		set.s.log.Debug("no link for messages from another server; retrying", "user", set.user, "err", err)
 	}
 }
 

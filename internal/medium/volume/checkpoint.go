@@ -150,12 +150,7 @@ func (v *Volume) checkpoints() {
 			continue
 		}
 		v.log.WarnContext(v.ctx, "checkpoint postponed", "err", err, "dur", rest)
-		timer := time.NewTimer(rest)
-		select {
-		case <-timer.C:
-		case <-v.ctx.Done():
-		}
-		timer.Stop()
+		v.pause(rest)
 		if !errors.Is(err, atoll.ErrNoSpace) { // space may be back at any moment
 			rest = min(2*rest, ckptRetryMax)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // maxPending bounds how many events may wait to be settled.
@@ -410,7 +411,8 @@ func (v *Volume) dispel(d *dubious) {
 // persist tries until it succeeds; false when the lease is lost or the volume
 // ended before.
 func (v *Volume) persist(what string, try func() error, attrs ...any) bool {
-	for rest := ckptRetryMin; ; rest = min(2*rest, ckptRetryMax) {
+	backoff := retry.NewBackoff(ckptRetryMin, ckptRetryMax)
+	for {
 		err := try()
 		if err == nil {
 			return true
@@ -418,6 +420,7 @@ func (v *Volume) persist(what string, try func() error, attrs ...any) bool {
 		if !v.store.Valid() {
 			return false
 		}
+		rest := backoff.Next()
 		if v.ctx.Err() == nil {
 			v.log.WarnContext(v.ctx, what, append(attrs, "err", err, "dur", rest)...)
 		}
@@ -449,16 +452,7 @@ func (v *Volume) doubt(ctx context.Context, err error, clear func()) error {
 }
 
 // pause waits; false when the volume ended.
-func (v *Volume) pause(d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-v.ctx.Done():
-		return false
-	}
-}
+func (v *Volume) pause(d time.Duration) bool { return retry.Sleep(v.ctx, d) == nil }
 
 // trySettle writes the map as it was at the event and enters the version.
 func (v *Volume) trySettle(ctx context.Context, p *pending) error {

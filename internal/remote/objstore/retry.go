@@ -20,7 +20,7 @@ const maxBackoff = 20 * time.Second
 
 // retry repeats a request while its failure may be transient. Every request is safe to repeat.
 func (s *s3) retry(ctx context.Context, op, name string, request func() error) error {
-	backoff := s.config.Backoff
+	backoff := retry.NewBackoff(s.config.Backoff, maxBackoff)
 	for attempt := 1; ; attempt++ {
 		err := request()
 		if err == nil {
@@ -35,10 +35,10 @@ func (s *s3) retry(ctx context.Context, op, name string, request func() error) e
 		if !again || attempt >= s.config.Attempts {
 			return fmt.Errorf("%s %s in bucket %s: %s: %w", op, name, s.bucket, s.describe(err), kind)
 		}
-		if err := retry.Sleep(ctx, backoff/2+rand.N(backoff)); err != nil {
+		pause := backoff.Next()
+		if err := retry.Sleep(ctx, pause/2+rand.N(pause)); err != nil {
 			return fmt.Errorf("%s %s: %w", op, name, err)
 		}
-		backoff = min(2*backoff, maxBackoff)
 	}
 }
 
