@@ -142,7 +142,7 @@ func (c *Catalog) AddMirror(ctx context.Context, m Mirror) error {
 	switch st := c.State(); {
 	case st.Cluster.Level < LevelMirrors:
 		err = fmt.Errorf("it needs format level %d, and the cluster has %d; upgrade all its servers: %w", LevelMirrors, st.Cluster.Level, atoll.ErrVersion)
-	case len(st.Mirrors) >= MaxMirrors:
+	case len(st.Mirrors) >= MaxMirrors && st.Mirrors[m.Name].ID == "":
 		err = fmt.Errorf("a cluster can have %d: %w", MaxMirrors, atoll.ErrTooLarge)
 	default:
 		err = addRecord(ctx, c, mirrorPrefix+m.Name, nil, m, func(old Mirror) bool { return old.ID == m.ID && slices.Equal(old.Media, m.Media) })

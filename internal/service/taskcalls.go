@@ -32,10 +32,11 @@ func (b *Backend) knownTasks(ctx context.Context) []taskHandle {
 	for _, t := range b.tasks.list() {
 		all = append(all, t)
 	}
-	if !api.Forwarded(ctx) { // The server that forwards a call has the jobs too.
+	if !api.Forwarded(ctx) { // The server that forwards a call has these too.
 		for _, j := range b.cat.State().RemoteJobs {
 			all = append(all, jobHandle{b, j})
 		}
+		all = append(all, mirrorTasks(b.cat.State().Mirrors)...)
 	}
 	return all
 }
@@ -70,19 +71,19 @@ func (b *Backend) ListTasks(ctx context.Context, r *atollv1.ListTasksRequest) (*
 	return out, nil
 }
 
-// volumeTask is work that belongs to an open medium, and that only its client can cancel, if anybody.
-type volumeTask struct{ state *atollv1.Task }
+// observedTask is work that can be watched as a task, but not canceled.
+type observedTask struct{ state *atollv1.Task }
 
-func (t volumeTask) message() *atollv1.Task { return t.state }
+func (t observedTask) message() *atollv1.Task { return t.state }
 
-func (t volumeTask) abort(context.Context) (*atollv1.Task, error) {
+func (t observedTask) abort(context.Context) (*atollv1.Task, error) {
 	return nil, fmt.Errorf("task %q (%s) cannot be canceled: %w", t.state.Id, t.state.What, atoll.ErrUnsupported)
 }
 
 // volumeTasks returns the imports that are under way here, and the reclaiming of deleted versions.
 func (b *Backend) volumeTasks() (out []taskHandle) {
 	add := func(o *mediaset.Handle, kind, id, what string, done, total int64, unit string, since time.Time) {
-		out = append(out, volumeTask{&atollv1.Task{Id: b.taskPrefix() + "-" + kind + "-" + id, What: what, Kind: kind, Medium: o.Name(),
+		out = append(out, observedTask{&atollv1.Task{Id: b.taskPrefix() + "-" + kind + "-" + id, What: what, Kind: kind, Medium: o.Name(),
 			Done: done, Total: total, Unit: unit, State: taskRunning, Started: timestamppb.New(since)}})
 	}
 	for _, o := range b.volumes.Handles() {
@@ -101,6 +102,22 @@ func (b *Backend) volumeTasks() (out []taskHandle) {
 		if n > 0 {
 			add(o, "reap", o.ID().String(), fmt.Sprintf("reclaim deleted versions of %s", o.Name()), 0, n, "versions", since)
 		}
+	}
+	return out
+}
+
+// mirrorTasks returns the transfers of the snapshots that followers are receiving.
+func mirrorTasks(mirrors map[string]catalog.Mirror) (out []taskHandle) {
+	for _, m := range mirrors {
+		if m.Role != catalog.MirrorFollower || m.Pending == nil {
+			continue
+		}
+		t := &atollv1.Task{Id: "mirror-" + m.Pending.ID, What: "receive mirror " + m.Name, Kind: "mirror", Unit: "bytes",
+			State: taskRunning, Error: m.Error, Started: timestamppb.New(m.Pending.Time)}
+		for _, p := range m.Pending.Progress {
+			t.Done += p.Bytes
+		}
+		out = append(out, observedTask{t})
 	}
 	return out
 }
