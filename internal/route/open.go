@@ -103,6 +103,21 @@ func (rt *Router) findAndOpen(ctx context.Context, r Request) (*Local, *Remote, 
 	if rt.afterLookup != nil {
 		rt.afterLookup()
 	}
+	local, remote, err := rt.openAtPrimary(ctx, rec, r)
+	if errors.Is(err, atoll.ErrNotExist) && r.ID == 0 && rt.Renamed(ctx, rec) { // Another medium may have replaced it.
+		err = mediaset.ErrRenamed
+	}
+	return local, remote, err
+}
+
+// Renamed reports whether a medium is known to have lost its name since rec was read.
+func (rt *Router) Renamed(ctx context.Context, rec catalog.Medium) bool {
+	now, err := rt.cat.MediumByName(ctx, rec.Name)
+	return errors.Is(err, atoll.ErrNotExist) || err == nil && now.ID != rec.ID
+}
+
+// openAtPrimary opens the medium of an authorized request here, or returns its primary.
+func (rt *Router) openAtPrimary(ctx context.Context, rec catalog.Medium, r Request) (*Local, *Remote, error) {
 	if _, version, _ := naming.SplitName(r.Name); version != "" || r.Placement == OnlyHere || mediaset.Mirrored(rec) {
 		local, err := rt.openHere(ctx, rec, r)
 		return local, nil, err
@@ -180,28 +195,28 @@ func (rt *Router) openHere(ctx context.Context, rec catalog.Medium, r Request) (
 		return rt.openVolume(ctx, rec, version, importID)
 	}
 	if r.Follows && version == "" && mediaset.Mirrored(rec) {
-		stay, err := rt.volumes.FollowMirror(ctx, rec)
+		h, err := rt.volumes.FollowMirror(ctx, rec)
 		if err != nil {
 			return nil, err
 		}
-		return &Local{EngineHandle: *stay}, nil
+		return &Local{EngineHandle: *h}, nil
 	}
-	stay, err := rt.volumes.OpenEngine(ctx, rec, version)
+	h, err := rt.volumes.OpenEngine(ctx, rec, version)
 	if err == nil && r.ID == 0 {
-		err = stay.LeaveIfRenamed(ctx)
+		err = h.LeaveIfRenamed(ctx)
 	}
 	if err == nil && !r.IgnoreImportLock {
-		err = stay.LeaveIfLocked()
+		err = h.LeaveIfLocked()
 	}
 	if err != nil {
 		return nil, err
 	}
-	local := &Local{EngineHandle: *stay}
-	if r.Follows && stay.Open != nil {
-		stay.Open.Follow(1)
+	local := &Local{EngineHandle: *h}
+	if r.Follows && h.Open != nil {
+		h.Open.Follow(1)
 		local.Leave = func() {
-			stay.Open.Follow(-1)
-			stay.Leave()
+			h.Open.Follow(-1)
+			h.Leave()
 		}
 	}
 	return local, nil

@@ -171,7 +171,13 @@ func (d exports) Open(ctx context.Context, name string) (nbd.Device, nbd.Info, e
 		if !mediaset.Mirrored(rec) {
 			info := nbd.Info{Name: rec.Name + strings.TrimPrefix(r.Name, vol), Description: export.Describe(rec, 0)}
 			dev, err := d.s.followers.open(ctx, rec, info.Name)
-			return dev, info, err
+			if !d.s.env.Router.Renamed(ctx, rec) { // The opening may have waited for a rename.
+				return dev, info, err
+			}
+			if err == nil {
+				d.Release(dev)
+			}
+			return d.Open(ctx, name)
 		}
 	}
 	local, remote, err := d.s.env.Router.Open(ctx, r)
