@@ -106,13 +106,13 @@ func (m *Maintainer) compactTo(now time.Time, st EtcdStatus) (rev int64) {
 	return rev
 }
 
-// held reports whether a long read needs the history, and there is space for it.
+// held reports whether a long read may need the history, and there is space for it.
 func (m *Maintainer) held(ctx context.Context, e *Etcd, st EtcdStatus) bool {
 	if m.Hold == "" || st.InUse >= st.Quota/16*15 {
 		return false
 	}
 	holds, _, err := e.Range(ctx, m.Hold, "", 1)
-	return err == nil && len(holds) > 0
+	return err != nil || len(holds) > 0
 }
 
 // fragmented reports whether a member is to be defragmented. That stops the member
