@@ -94,6 +94,7 @@ type Monitor struct {
 		sync.Mutex
 		etcd        kv.EtcdStatus     // The status is zero if etcd does not answer.
 		controllers []catalog.Problem // checkControllers sets this field.
+		gateways    []catalog.Problem
 		media       []catalog.Problem
 	}
 }
@@ -121,6 +122,8 @@ func (s *Monitor) Start(ctx context.Context) (stop func() error) {
 	every(monitorEvery, s.checkOpenMedia)
 	every(monitorEvery, s.KeepAllReplicas)
 	every(controllersEvery, s.checkControllers)
+	every(monitorEvery, s.checkGateways)
+	wg.Go(func() { s.membership.KeepGatewayRecord(ctx) })
 	every(monitorEvery, NewReplicaAudit(s).step)
 	every(monitorEvery, (&defectMaintainer{s: s}).step)
 	return func() error {
@@ -158,7 +161,7 @@ func (s *Monitor) ownProblems() []catalog.Problem {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return controller.Summarize(slices.Concat(catalogProblems(s.mu.etcd, st.Fullness), s.mu.controllers, more, s.mu.media)).Problems
+	return controller.Summarize(slices.Concat(catalogProblems(s.mu.etcd, st.Fullness), s.mu.controllers, s.mu.gateways, more, s.mu.media)).Problems
 }
 
 // sessionProblems says why this server cannot use the catalog, if it cannot.
