@@ -25,6 +25,7 @@ func (s *Set) disconnectDeadPeers(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+		open := s.conns.snapshot() // A connection leaves the table as soon as it is disconnected.
 		peers, err := host.DisconnectDeadPeers(s.addresses(), deadPeerSilence)
 		if err != nil && !failed {
 			s.o.Log.Warn("check for dead peers failed; retrying", "err", err)
@@ -32,6 +33,7 @@ func (s *Set) disconnectDeadPeers(ctx context.Context) {
 		failed = err != nil
 		if len(peers) > 0 {
 			s.o.Log.Info("connections of dead peers closed", "peer", peers[0], "count", len(peers), "dur", deadPeerSilence)
+			s.reportDead(ctx, open, peers)
 		}
 	}
 }

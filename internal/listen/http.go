@@ -24,7 +24,7 @@ const tlsHandshakeRecord = 22
 // greetHTTP distinguishes TLS from plain text by the first byte, and counts the connection. Connections of other
 // servers are not counted, so that clients cannot keep them out.
 func (s *Set) greetHTTP(ctx context.Context, l *Listener, raw net.Conn) (c net.Conn, err error) {
-	counted := &httpConn{Conn: raw, limit: l.limit, first: make([]byte, 1)}
+	counted := &httpConn{Conn: raw, limit: l.limit, table: &s.conns, first: make([]byte, 1)}
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer stop()
 	if _, err := io.ReadFull(raw, counted.first); err != nil {
@@ -41,6 +41,7 @@ func (s *Set) greetHTTP(ctx context.Context, l *Listener, raw net.Conn) (c net.C
 		return nil, fmt.Errorf("plain text beyond loopback: %w", atoll.ErrDenied)
 	}
 	if len(state.PeerCertificates) > 0 && pki.IsServer(state.PeerCertificates[0]) || l.limit.admit(counted) {
+		counted.id = s.conns.add(raw)
 		return c, nil
 	}
 	if state.NegotiatedProtocol != "h2" {
@@ -79,6 +80,7 @@ func (l *Listener) ConnContext(ctx context.Context, c net.Conn) context.Context 
 	if counted == nil {
 		return ctx
 	}
+	ctx = context.WithValue(ctx, connIDKey{}, counted.id)
 	return api.OnAuthenticated(ctx, sync.OnceFunc(func() {
 		l.limit.update(counted, func() { counted.authenticated = true })
 	}))
@@ -164,6 +166,8 @@ type httpConn struct {
 	net.Conn
 	first []byte // first holds that byte until it is read.
 	limit *limiter
+	table *connTable
+	id    ConnID
 
 	// limit.mu guards these fields.
 	counted, busy, authenticated bool
@@ -185,6 +189,7 @@ func (c *httpConn) Read(p []byte) (int, error) {
 
 // Close implements net.Conn.
 func (c *httpConn) Close() error {
+	c.table.remove(c.id)
 	c.limit.mu.Lock()
 	c.limit.remove(c)
 	c.limit.mu.Unlock()

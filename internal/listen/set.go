@@ -52,9 +52,11 @@ type Set struct {
 	o      Options
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
+	conns  connTable
 	mu     struct {
 		sync.Mutex
-		public []*Listener
+		public   []*Listener
+		watchers []func(context.Context, DeadConns)
 	}
 }
 

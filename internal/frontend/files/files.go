@@ -17,6 +17,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/files"
 	webfiles "github.com/atollstore/atoll/internal/gateway/http"
+	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/route"
 )
@@ -37,8 +38,12 @@ func (f *Mounts) handler() http.Handler {
 	d := &fileGateway{mounts: f, router: f.env.Router}
 	d.web = webfiles.New(d, f.log)
 	d.web.UseMemory(f.env.Memory)
+	listen.WatchDeadClients(f.env.Listen, deadClientsALPN, d.router.Servers, d.web.ReleaseDead)
 	return d
 }
+
+// deadClientsALPN names the reports of dead WebDAV clients among servers.
+const deadClientsALPN = "atoll-files-dead/1"
 
 // A request that reaches a server just after its file system has left is forwarded again.
 // headerHops counts how often, and maxHops is the limit.
@@ -63,7 +68,7 @@ func (d *fileGateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		d.mount(w, r)
 		return
 	}
-	r, names, err := d.web.Resolve(r)
+	r, names, err := d.web.Resolve(listen.TrackConn(r))
 	var name string
 	if err == nil {
 		name, err = d.target(r, names)

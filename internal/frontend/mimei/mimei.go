@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/frontend"
 	"github.com/atollstore/atoll/internal/gateway/mimei"
+	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/medium/fs"
 	"github.com/atollstore/atoll/internal/route"
@@ -37,6 +38,9 @@ func NewBackend(env *frontend.Env) mimei.Backend { return mimeiBackend{env} }
 // ALPN names the MiMei gateway among servers. The one with the sessions uses it to visit a
 // medium at its primary.
 const ALPN = "atoll-mimei/1"
+
+// deadClientsALPN names the reports of dead MiMei clients among servers.
+const deadClientsALPN = "atoll-mimei-dead/1"
 
 // Config are the settings of the MiMei gateway.
 type Config struct {
@@ -64,6 +68,7 @@ func (f *Frontend) Start(_ context.Context, env *frontend.Env) error {
 	service := mimei.Open(o)
 	f.service = service
 	env.Listen.HandlePeers(ALPN, func(_ context.Context, c net.Conn) { service.ServeMember(c) })
+	listen.WatchDeadClients(env.Listen, deadClientsALPN, env.Router.Servers, service.ReleaseDead)
 	if !env.Gateway {
 		return nil
 	}

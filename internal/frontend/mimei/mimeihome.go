@@ -8,6 +8,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/gateway/mimei"
+	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/pki"
 	"github.com/atollstore/atoll/internal/route"
 )
@@ -33,6 +34,7 @@ type mimeiDoor struct {
 
 // ServeHTTP implements http.Handler.
 func (d *mimeiDoor) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	r = listen.TrackConn(r)
 	from := ""
 	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 && pki.IsServer(r.TLS.PeerCertificates[0]) {
 		from = r.Header.Get(headerMiMei)

@@ -38,7 +38,8 @@ func (q *request) ifHeader() ([]conditionList, error) {
 	return parseIf(strings.Join(q.r.Header.Values("If"), " "))
 }
 
-// holds reports whether the request shows a lock's token, and comes from the lock's user.
+// holds reports whether the request shows a lock's token, and comes from the lock's user. A lock
+// whose token is shown is bound to the request's connection.
 func (q *request) holds(l *lock, lists []conditionList) bool {
 	if l.user != q.user() {
 		return false
@@ -46,9 +47,13 @@ func (q *request) holds(l *lock, lists []conditionList) bool {
 	if q.r.Method == "PROPPATCH" && strings.HasPrefix(q.r.UserAgent(), "Microsoft") { // Office leaves the token out.
 		return true
 	}
-	return slices.ContainsFunc(lists, func(list conditionList) bool {
+	shown := slices.ContainsFunc(lists, func(list conditionList) bool {
 		return slices.ContainsFunc(list.conditions, func(c condition) bool { return c.token == l.token })
 	})
+	if shown {
+		q.bind(l)
+	}
+	return shown
 }
 
 // guarded is the locks on one path that a request changes.
@@ -192,6 +197,7 @@ func (q *request) lock() error {
 	if err != nil {
 		return err
 	}
+	q.bind(l)
 	end := func() { q.locks.remove(func(other *lock) bool { return other.hold == l.hold }) }
 	if l.hold.release, err = q.b.KeepOpen(q.ctx, q.id, end); err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
@@ -39,7 +40,8 @@ type lock struct {
 // opened by whichever server is asked next, which does not know the lock.
 type hold struct {
 	release func()
-	expiry  *time.Timer // The table's mutex guards expiry.
+	expiry  *time.Timer   // The table's mutex guards expiry.
+	conn    atomic.Uint64 // conn is the listen.ConnID that used the lock last.
 }
 
 // below reports whether a path lies in a directory, at any depth.

@@ -205,7 +205,7 @@ func (h *handle) stays(v *Visit) error {
 			h.tx.Rollback()
 		}
 		h.tx, h.away = nil, nil
-		return fail(mimei.ErrConflict, "the transaction ended as another server took the database over; do it again")
+		return fail(mimei.ErrConflict, "the transaction ended as another server took the database over, or its client was unreachable; do it again")
 	}
 	if v.far != nil {
 		return &elsewhere{h, v}

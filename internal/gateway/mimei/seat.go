@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/listen"
 )
 
 // seat keeps a visit, and makes a new one when that has ended: after a restore,
@@ -14,6 +16,7 @@ type seat struct {
 	open func(context.Context) (*Visit, error)
 	turn chan struct{} // one at a time opens
 	gone chan struct{} // closed by leave
+	conn atomic.Uint64 // conn is the listen.ConnID of the last take.
 	mu   struct {
 		sync.Mutex
 		visit *Visit // nil while there is none
@@ -27,6 +30,7 @@ func newSeat(open func(context.Context) (*Visit, error)) *seat {
 
 // take returns the visit. It ends with its context.
 func (t *seat) take(ctx context.Context) (*Visit, error) {
+	t.conn.Store(uint64(listen.ConnOf(ctx)))
 	if v, err := t.current(); v != nil || err != nil {
 		return v, err
 	}
