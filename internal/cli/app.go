@@ -21,6 +21,9 @@ type App struct {
 	Build       Build
 	nodeMount   bool // see ServeNodeMount
 	nodeTimeout time.Duration
+
+	// completeTime replaces defaultCompleteTime if it is not zero.
+	completeTime time.Duration
 }
 
 // New returns the command tree with the native client commands. The caller adds those

@@ -220,10 +220,8 @@ func TestCompletion(t *testing.T) {
 	}
 	f.wait = make(chan struct{})
 	defer close(f.wait)
-	defer func(d time.Duration) { completeTime = d }(completeTime)
-	completeTime = 300 * time.Millisecond
 	began := time.Now()
-	run(t, "__complete", "volume", "info", "")
+	runApp(t, &App{}, "__complete", "volume", "info", "")
 	if took := time.Since(began); took > time.Minute {
 		t.Errorf("completion by a server that hangs took %v", took)
 	}

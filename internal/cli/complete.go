@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 	"strings"
@@ -13,8 +14,8 @@ import (
 	"github.com/atollstore/atoll/internal/cli/client"
 )
 
-// completeTime bounds what a shell waits for when it completes a name. Tests change it.
-var completeTime = 300 * time.Millisecond
+// defaultCompleteTime bounds what a shell waits for when it completes a name.
+const defaultCompleteTime = 300 * time.Millisecond
 
 // completeArgs completes the arguments of a volume's command by what its usage
 // line says of them: NAME is a volume, FILE a file.
@@ -144,7 +145,7 @@ func (a *App) complete(args []string, prefix string, ask func(context.Context, *
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), completeTime)
+	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(a.completeTime, defaultCompleteTime))
 	defer cancel()
 	all, err := ask(ctx, c)
 	if err != nil {

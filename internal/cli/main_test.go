@@ -24,7 +24,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	completeTime = time.Minute
 	goleak.VerifyTestMain(m)
 }
 
@@ -138,8 +137,14 @@ var RBDCommand func(*App) *cobra.Command
 // run runs a command line and returns its exit code and what it printed.
 func run(t *testing.T, args ...string) (code int, out, err string) {
 	t.Helper()
+	return runApp(t, &App{completeTime: time.Minute}, args...)
+}
+
+// runApp is run with the options of app.
+func runApp(t *testing.T, app *App, args ...string) (code int, out, err string) {
+	t.Helper()
 	var stdout, stderr bytes.Buffer
-	app := &App{App: client.App{In: strings.NewReader(""), Out: &stdout, Err: &stderr}}
+	app.App = client.App{In: strings.NewReader(""), Out: &stdout, Err: &stderr}
 	root := New(app, "test")
 	root.AddCommand(RBDCommand(app))
 	code = Run(t.Context(), app, root, args)

@@ -7,8 +7,6 @@ import (
 	"github.com/atollstore/atoll/internal/budget"
 )
 
-func init() { confirmTimeout, infoTimeout, scrapeTimeout = time.Minute, 2*time.Minute, time.Minute }
-
 // Idle does what the server would if nothing happened for long.
 func (s *Server) Idle() {
 	done := make(chan struct{})

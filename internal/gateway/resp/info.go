@@ -16,10 +16,6 @@ import (
 	"github.com/atollstore/atoll/internal/medium/db"
 )
 
-// infoTimeout is how long INFO waits for databases to open, for their primaries to answer and for
-// expiring keys to be counted. Tests change it.
-var infoTimeout = 2 * time.Second
-
 const (
 	// primarySection is the section of INFO with a server's run id, keyStats, survey.missing and survey.changes, for other servers.
 	primarySection = "atoll-primary"
@@ -122,7 +118,7 @@ func (c *conn) survey(then func(*survey)) {
 	for i, name := range names {
 		inquiries[i] = c.inquiry(name)
 	}
-	running, timeout := c.l.s.running, infoTimeout
+	running, timeout := c.l.s.running, c.l.s.o.InfoTimeout
 	if c.relayed {
 		timeout /= 2 // The answer must come while the other server still waits.
 	}

@@ -17,10 +17,6 @@ import (
 // subscribed to here. The other server treats it as any subscriber, so its messages are in order and report only
 // durable changes. relay.go has the loop's side.
 
-// confirmTimeout is how long a subscription waits for another server to confirm it. A server that
-// stalls loses its lease, and with it the link, sooner. Tests change it.
-var confirmTimeout = 5 * time.Second
-
 // linkPauseMax is the longest pause between tries to connect.
 const linkPauseMax = time.Second
 
@@ -176,9 +172,9 @@ func (set *linkSet) lacks(version uint64) bool {
 	return false
 }
 
-// await waits until all servers that can be reached have a version, for confirmTimeout at most.
+// await waits until all servers that can be reached have a version, for Options.ConfirmTimeout at most.
 func (set *linkSet) await(version uint64) {
-	ctx, cancel := context.WithTimeout(set.life, confirmTimeout)
+	ctx, cancel := context.WithTimeout(set.life, set.s.o.ConfirmTimeout)
 	defer cancel()
 	for {
 		set.mu.Lock()

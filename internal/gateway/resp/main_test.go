@@ -76,6 +76,7 @@ func start(t testing.TB, o resp.Options, peers ...net.Listener) (addr string, s 
 	if o.Swap == nil {
 		o.Swap = s.swapper(o)
 	}
+	o.ConfirmTimeout, o.InfoTimeout, o.ScrapeTimeout = time.Minute, 2*time.Minute, time.Minute // The machine may be slow.
 	srv, err := resp.New(o)
 	s.server = srv
 	if err != nil {

@@ -2,13 +2,9 @@ package resp
 
 import (
 	"context"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 )
-
-// scrapeTimeout is how long a scrape waits for the loop, before it goes on without these metrics.
-var scrapeTimeout = 5 * time.Second
 
 // collector reads the loop's statistics when Prometheus asks, so that commands pay nothing for it.
 // No label has a name that a client has chosen.
@@ -49,7 +45,7 @@ func (m *collector) Describe(out chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (m *collector) Collect(out chan<- prometheus.Metric) {
-	ctx, cancel := context.WithTimeout(m.s.running, scrapeTimeout)
+	ctx, cancel := context.WithTimeout(m.s.running, m.s.o.ScrapeTimeout)
 	defer cancel()
 	var list []prometheus.Metric
 	done := make(chan struct{})

@@ -2,6 +2,7 @@ package resp
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -76,6 +77,15 @@ type Options struct {
 	Version string
 	// MaxClients limits connections; 0 is 10000.
 	MaxClients int
+	// ConfirmTimeout is how long a subscription waits for another server to confirm it; 0 is 5 s. A
+	// server that stalls loses its lease, and with it the link, sooner than that.
+	ConfirmTimeout time.Duration
+	// InfoTimeout is how long INFO waits for databases to open, for their primaries to answer and for
+	// expiring keys to be counted; 0 is 2 s.
+	InfoTimeout time.Duration
+	// ScrapeTimeout is how long a scrape waits for the event loop before it omits this server's
+	// metrics; 0 is 5 s.
+	ScrapeTimeout time.Duration
 	// Memory bounds the requests and replies of all connections together. It may be nil.
 	Memory *budget.Pool
 	Log    *slog.Logger
@@ -141,6 +151,9 @@ func New(o Options) (*Server, error) {
 	if s.o.MaxClients == 0 {
 		s.o.MaxClients = 10000
 	}
+	s.o.ConfirmTimeout = cmp.Or(o.ConfirmTimeout, 5*time.Second)
+	s.o.InfoTimeout = cmp.Or(o.InfoTimeout, 2*time.Second)
+	s.o.ScrapeTimeout = cmp.Or(o.ScrapeTimeout, 5*time.Second)
 	s.o.LoginOptional = o.LoginOptional || o.Login == nil
 	if s.o.Trusted == "" {
 		s.o.Trusted = "default"
