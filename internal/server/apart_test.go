@@ -3,11 +3,8 @@ package server
 import (
 	"context"
 	"errors"
-	"io"
-	"net/http"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -16,9 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/files"
-	"github.com/atollstore/atoll/internal/mediaset"
-	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -32,7 +27,8 @@ type apart struct {
 
 func startApart(t *testing.T) *apart {
 	a := &apart{}
-	a.primary, a.gateway = startTwo(t)
+	a.primary = start(t, testConfig(t, testDir(t)), Options{})
+	a.gateway = start(t, testConfig(t, testDir(t), clienttest.GatewayFlags(t, a.primary)...), Options{})
 	t.Cleanup(func() {
 		mustStop(t, a.gateway)
 		mustStop(t, a.primary)
@@ -48,10 +44,7 @@ func TestUsersAreApart(t *testing.T) {
 	t.Parallel()
 	a := startApart(t)
 	t.Run("names", a.names)
-	t.Run("limits", a.limits)
 	t.Run("passwords", a.passwords)
-	t.Run("files", a.files)
-	t.Run("WebDAV", a.webDAV)
 }
 
 func (a *apart) login(t *testing.T, user, password string) *api.Client {
@@ -62,18 +55,6 @@ func (a *apart) login(t *testing.T, user, password string) *api.Client {
 	t.Cleanup(c.Close)
 	return c
 }
-
-// succeeds returns a function that takes a call's results and stops the test on an error.
-func succeeds(t *testing.T) func(any, error) {
-	return func(_ any, err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
-func errorOf(_ any, err error) error { return err }
 
 // names covers the second names of calls: destinations, import ids and clones.
 func (a *apart) names(t *testing.T) {
@@ -121,41 +102,6 @@ func (a *apart) names(t *testing.T) {
 	ok(a.alice.Versions.AbortImport(ctx, &atollv1.AbortImportRequest{Medium: "hers/disk", ImportId: id}))
 }
 
-// limits checks that through Curve's throttle call an owner changes limits only within root's.
-func (a *apart) limits(t *testing.T) {
-	succeeds(t)(a.root.Volume(t.Context(), "disk", true))
-	for i, step := range []struct {
-		user, args, code string
-		rate             int64 // rate is the limit in force afterwards.
-	}{
-		{"alice", `"limit":100`, "0", 100},
-		{"alice", `"limit":0`, "0", 0}, // Alice may remove her own limit.
-		{"alice", `"limit":500`, "0", 500},
-		{"root", `"limit":500,"burst":900,"burst_length":5`, "0", 500},
-		{"alice", `"limit":0`, "-4", 500},
-		{"alice", `"limit":501`, "-4", 500},
-		{"alice", `"limit":500,"burst":901`, "-4", 500},
-		{"alice", `"limit":500,"burst":900,"burst_length":6`, "-4", 500},
-		{"alice", `"limit":100`, "0", 100},
-		{"alice", `"limit":0`, "-4", 100},
-		{"alice", `"limit":500,"burst":900,"burst_length":5`, "0", 500},
-		{"root", `"limit":0`, "0", 0},
-		{"alice", `"limit":9000`, "0", 9000},
-	} {
-		_, body := a.send(t, "", "POST", "/curve/v1/throttle", `{"owner":"`+step.user+`","password":"root_password","path":"/disk","throttle":"IOPS_TOTAL",`+step.args+`}`,
-			"Content-Type", "application/json")
-		rec, err := a.primary.cat.MediumByName(t.Context(), "disk")
-		succeeds(t)(rec, err)
-		o, err := a.primary.volumes.Acquire(t.Context(), rec)
-		succeeds(t)(o, err)
-		rate := mediaset.LimitsMessage(o.Limits.Limits()).GetIops().GetRate()
-		a.primary.volumes.Put(o)
-		if !strings.Contains(body, `"code": `+step.code) || rate != step.rate {
-			t.Errorf("step %d, %v: rate %d, reply %s", i, step, rate, body)
-		}
-	}
-}
-
 // passwords checks that no call hashes a password while all slots are taken.
 func (a *apart) passwords(t *testing.T) {
 	var holders sync.WaitGroup
@@ -190,131 +136,5 @@ func (a *apart) passwords(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 		cancel()
-	}
-}
-
-// send makes an HTTP request at the gateway as a user, whose password is its first letter.
-func (a *apart) send(t *testing.T, user, method, path, body string, headers ...string) (int, string) {
-	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+a.gateway.APIAddr()+path, strings.NewReader(body))
-	succeeds(t)(r, err)
-	if user != "" {
-		r.SetBasicAuth(user, user[:1])
-	}
-	for i := 0; i < len(headers); i += 2 {
-		r.Header.Set(headers[i], headers[i+1])
-	}
-	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(r)
-	succeeds(t)(resp, err)
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusSwitchingProtocols {
-		return resp.StatusCode, ""
-	}
-	text, err := io.ReadAll(resp.Body)
-	succeeds(t)(text, err)
-	return resp.StatusCode, string(text)
-}
-
-// plant makes a file system of a user with what only root could have put there, and keeps
-// it open at the primary until leave is called.
-func (a *apart) plant(t *testing.T, name, user string) (c *fs.Client, leave func()) {
-	ok := succeeds(t)
-	ok(a.root.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs", Owner: user}))
-	stay, err := a.primary.volumes.Visit(t.Context(), catalog.KindFS, name)
-	ok(stay, err)
-	c = stay.Engine.(*fs.FS).Attach(fs.ClientOptions{})
-	ok(c.Make(fs.Root, "dev", fs.Make{Mode: syscall.S_IFCHR | 0o600, Rdev: 1<<8 | 3}))
-	for _, name := range []string{"patched", "replaced", "original", "written", "cut", "emptied"} {
-		in, err := c.Make(fs.Root, name, fs.Make{Mode: syscall.S_IFREG | 0o6755, UID: 7, GID: 7})
-		ok(in, err)
-		ok(nil, errors.Join(c.SetXattr(in.Ino, "security.capability", []byte("x"), 0), c.SetXattr(in.Ino, "user.note", []byte("x"), 0)))
-	}
-	return c, func() { c.Close(); stay.Leave() }
-}
-
-// files covers HTTP and MiMei, forwarded to the primary.
-func (a *apart) files(t *testing.T) {
-	c, leave := a.plant(t, "f", "alice")
-	defer leave()
-	second, leave := a.plant(t, "g", "alice")
-	defer leave()
-	_, leave = a.plant(t, "his", "bob")
-	defer leave()
-	at := func(where string) string { return files.Prefix + where }
-	const mode, owner, piece = files.HeaderMode, files.HeaderOwner, "Content-Range"
-	for _, r := range []struct {
-		user, method, path string
-		headers            []string
-		status             int
-	}{
-		{"alice", "PUT", "f:/plain", []string{mode, "0755", owner, "0:0"}, 201}, // 0:0 is the directory's owner.
-		{"alice", "MKCOL", "f:/shared", []string{mode, "2775"}, 201},
-		{"carol", "PUT", "f:/admin", []string{mode, "4755", owner, "5:5"}, 201},
-		{"alice", "PUT", "f:/refused", []string{mode, "4755", owner, "0:0"}, 403},
-		{"alice", "PUT", "f:/refused", []string{mode, "2755", "Atoll-Forwarded-User", "carol", "Atoll-Forwarded", "1"}, 403},
-		{"alice", "PUT", "f:/refused", []string{owner, "5:5"}, 403},
-		{"alice", "PUT", "f:/refused", []string{owner, "5:5", files.HeaderType, files.TypeSymlink}, 403},
-		{"alice", "MKCOL", "f:/refused", []string{owner, "5:5"}, 403},
-		{"alice", "PATCH", "f:/refused", []string{mode, "4755", piece, "bytes 0-0/*"}, 403},
-		{"alice", "PATCH", "f:/plain", []string{mode, "4755"}, 403},
-		{"alice", "PATCH", "f:/plain", []string{owner, "5:5"}, 403},
-		{"alice", "PATCH", "f:/dev", []string{mode, "0666"}, 403},
-		{"alice", "MOVE", "f:/plain", []string{mode, "4755", "Destination", at("f:/refused")}, 403},
-		{"alice", "COPY", "f:/dev", []string{"Destination", at("f:/refused")}, 403},
-		{"alice", "PATCH", "f:/patched", []string{piece, "bytes 0-0/*"}, 204},
-		{"alice", "PUT", "f:/replaced", nil, 204},
-		{"alice", "COPY", "f:/original", []string{"Destination", at("f:/copy")}, 201},
-		{"alice", "COPY", "f:/original", []string{"Destination", at("g:/copy")}, 201},
-		{"carol", "COPY", "f:/original", []string{"Destination", at("g:/admin")}, 201},
-		{"alice", "GET", "f:/", []string{"Connection", "Upgrade", "Upgrade", files.MountProtocol}, 403},
-		{"bob", "GET", "f:/plain", nil, 403},
-		{"bob", "GET", "f:/plain", []string{"Destination", at("his:/x")}, 403},
-		{"bob", "COPY", "f:/plain", []string{"Destination", at("his:/x")}, 403},
-		{"bob", "COPY", "his:/original", []string{"Destination", at("f:/refused")}, 403},
-	} {
-		if status, body := a.send(t, r.user, r.method, at(r.path), "x", r.headers...); status != r.status {
-			t.Errorf("%v: %d %s", r, status, body)
-		}
-	}
-	a.miMeiFiles(t)
-	for _, f := range []struct {
-		c         *fs.Client
-		name      string
-		mode, uid uint32
-		capable   bool
-	}{
-		{c, "plain", 0o755, 0, false}, {c, "admin", 0o4755, 5, false}, {c, "dev", 0o600, 0, false}, {c, "original", 0o6755, 7, true},
-		{c, "patched", 0o755, 7, false}, {c, "replaced", 0o755, 7, false}, {c, "copy", 0o755, 7, false},
-		{second, "copy", 0o755, 0, false}, {second, "admin", 0o6755, 7, true},
-		{c, "written", 0o755, 7, false}, {c, "cut", 0o755, 7, false}, {c, "emptied", 0o755, 7, false}, {c, "copied", 0o755, 0, false},
-	} {
-		in, err := f.c.Lookup(fs.Root, f.name)
-		_, missing := f.c.GetXattr(in.Ino, "security.capability")
-		if err != nil || in.Mode&0o7777 != f.mode || in.UID != f.uid || (missing == nil) != f.capable {
-			t.Errorf("%s has mode %o, uid %d, capabilities %t; %v", f.name, in.Mode, in.UID, missing == nil, err)
-		}
-	}
-	want(t, errorOf(c.Lookup(fs.Root, "refused")), atoll.ErrNotExist)
-}
-
-// miMeiFiles changes the planted files of "f" as alice.
-func (a *apart) miMeiFiles(t *testing.T) {
-	m, ok := dialMiMei(t, a.gateway), succeeds(t)
-	me, err := m.Login("alice", "a")
-	ok(me, err)
-	open := func(name string, flag int) string {
-		h, err := m.MFOpenByPath(me.Sid, "f", name, flag)
-		ok(h, err)
-		return h
-	}
-	ok(m.MFSetData(open("written", 2), []byte("x"), 0))
-	ok(nil, m.MFTruncate(open("cut", 2), 1))
-	open("emptied", 2|0x200)
-	root := open("/", 0)
-	ok(nil, m.FSCopy(root, "copied", "original", ""))
-	for _, err := range []error{m.FSCopy(root, "refused", "dev", ""), m.FSChmod(me.Sid, "f", "dev", 0o666)} {
-		if err == nil || !strings.Contains(err.Error(), "ErrRight") {
-			t.Errorf("a device node: %v", err)
-		}
 	}
 }

@@ -60,26 +60,3 @@ func TestLostShardsAreRebuilt(t *testing.T) {
 		})
 	}
 }
-
-// shardNodes lists the members of copysets that hold coded segments of cold.
-func shardNodes(t *testing.T, s *Server) (ids []atoll.NodeID) {
-	t.Helper()
-	rec, err := s.volumes.FindAny(t.Context(), "cold")
-	if err != nil {
-		t.Fatal(err)
-	}
-	list, err := s.nodes.List(t.Context(), rec.ID)
-	if err != nil {
-		t.Fatal(err)
-	}
-	seen := map[atoll.NodeID]bool{}
-	for _, c := range list {
-		if _, coded, err := s.nodes.ShapeOf(t.Context(), c.Seg); err == nil && coded {
-			seen[c.Node] = true
-		}
-	}
-	for id := range seen {
-		ids = append(ids, id)
-	}
-	return ids
-}

@@ -23,25 +23,6 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// writeKeys fills a key file with the keys of the given names, and returns its path.
-func writeKeys(t *testing.T, path string, names ...string) string {
-	t.Helper()
-	text := ""
-	for _, name := range names {
-		secret := crypttest.Secret(name)
-		text += hex.EncodeToString(secret[:]) + "\n"
-	}
-	noError(t, os.WriteFile(path, []byte(text), 0o600))
-	return path
-}
-
 // refusedKey expects a server not to start, for want of the key of the given name.
 func refusedKey(t *testing.T, cfg Config, source crypt.Source, needed string) {
 	t.Helper()

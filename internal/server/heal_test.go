@@ -27,17 +27,6 @@ func healing(t *testing.T, args ...string) *Server {
 	return start(t, testConfig(t, dir, args...), Options{Demo: true})
 }
 
-// memberOf lists the copysets that a node is a member of, or is to become one.
-func memberOf(s *Server, id atoll.NodeID) (n, moves int) {
-	for _, set := range s.cat.State().Copysets {
-		if slices.Contains(set.Nodes, id) {
-			n++
-		}
-		moves += len(set.Moves)
-	}
-	return n, moves
-}
-
 // wholeCopies waits until every segment of every medium has the copies that its
 // copyset says, sealed and of one length, each of them on another node. Segments
 // may be on their way out meanwhile.
@@ -278,18 +267,4 @@ func TestBalance(t *testing.T) {
 	s.volumes.Release(dev)
 	checkAll(t, s, "still")
 	wholeCopies(t, s, 3)
-}
-
-// checkAll runs what "atoll check --read-all" runs over every volume.
-func checkAll(t *testing.T, s *Server, names ...string) {
-	t.Helper()
-	for _, name := range names {
-		out, err := s.control.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: name, ReadAll: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if len(out.Problems) > 0 || out.DamagedBytes > 0 || len(out.Unchecked) > 0 {
-			t.Errorf("check of %s: %d bytes damaged, problems %q, not checked %q", name, out.DamagedBytes, out.Problems, out.Unchecked)
-		}
-	}
 }

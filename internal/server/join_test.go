@@ -46,15 +46,6 @@ func refusesStrangers(t *testing.T, addr, proto string) {
 	}
 }
 
-func token(t *testing.T, s *Server, ttl time.Duration) string {
-	t.Helper()
-	text, _, err := s.control.CreateToken(t.Context(), ttl)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return text
-}
-
 // A second server joins with its disks; the cluster keeps copies on both, and
 // the second finds its way back without a token.
 func TestJoinNode(t *testing.T) {

@@ -79,30 +79,3 @@ func TestCheckOffline(t *testing.T) {
 	s.volumes.Release(dev)
 	mustStop(t, s)
 }
-
-// hurt flips bits in the data of the volume's pieces wherever a disk has them.
-func hurt(t *testing.T, disk string) {
-	t.Helper()
-	piece := strings.Repeat("\x07", 4096)
-	found := false
-	err := filepath.WalkDir(disk, func(path string, d os.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		f, err := os.OpenFile(path, os.O_RDWR, 0)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		p := make([]byte, 8<<20)
-		n, _ := f.ReadAt(p, 0)
-		if at := strings.Index(string(p[:n]), piece); at >= 0 {
-			found = true
-			_, err = f.WriteAt([]byte("damage"), int64(at)+100)
-		}
-		return err
-	})
-	if err != nil || !found {
-		t.Fatalf("no data to damage on %s: %v", disk, err)
-	}
-}

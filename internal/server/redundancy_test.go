@@ -44,16 +44,6 @@ func noise(t *testing.T, dev nbd.Device, n int, seed uint64) {
 	}
 }
 
-func piece(p []byte, i int, seed uint64) {
-	rng := rand.New(rand.NewPCG(seed, uint64(i)))
-	for j := 0; j < len(p); j += 8 {
-		v := rng.Uint64()
-		for k := range 8 {
-			p[j+k] = byte(v >> (8 * k))
-		}
-	}
-}
-
 // same reads what noise wrote.
 func same(t *testing.T, dev nbd.Device, n int, seed uint64) {
 	t.Helper()

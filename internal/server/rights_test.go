@@ -16,37 +16,6 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// people makes alice, bob and carol, an administrator, and what alice owns: the
-// directory "hers" with "hers/disk", "disk", and one in the trash, whose id it
-// returns. Bob has one in the trash that was at the same path, removed later.
-func people(t *testing.T, s *Server) (trashID string) {
-	t.Helper()
-	b, ctx := s.control, t.Context()
-	do := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, u := range []*atollv1.CreateUserRequest{{Name: "alice", Password: "a"}, {Name: "bob", Password: "b"}, {Name: "carol", Password: "c", Admin: true}, {Name: "open"}} {
-		_, err := b.CreateUser(ctx, u)
-		do(err)
-	}
-	_, err := b.MakeDirectory(ctx, &atollv1.MakeDirectoryRequest{Path: "hers", Owner: "alice"})
-	do(err)
-	for _, name := range []string{"hers/disk", "disk", "old"} {
-		_, err := b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: name, SizeBytes: 1 << 20, Owner: "alice"})
-		do(err)
-	}
-	gone, err := b.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "old"})
-	do(err)
-	_, err = b.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "old", SizeBytes: 1 << 20, Owner: "bob"})
-	do(err)
-	_, err = b.MoveToTrash(ctx, &atollv1.MoveToTrashRequest{Name: "old"})
-	do(err)
-	return gone.Id
-}
-
 // Who may make which call. Each request is about things of alice, whom the first
 // column is about; the second is about bob.
 func TestRights(t *testing.T) {

@@ -16,72 +16,9 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
-	"github.com/atollstore/atoll/internal/host"
 	"github.com/atollstore/atoll/internal/service"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
-
-// put writes n bytes of one value at off.
-func put(t *testing.T, dev nbd.Device, off int64, n int, value byte) {
-	t.Helper()
-	b := host.Alloc(n)
-	defer b.Release()
-	copy(b.Bytes(), bytes.Repeat([]byte{value}, n))
-	if err := dev.Write(t.Context(), b, b.Bytes(), off, false); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// at reads the byte at off.
-func at(t *testing.T, dev nbd.Device, off int64) byte {
-	t.Helper()
-	p := make([]byte, atoll.BlockSize)
-	if err := dev.Read(t.Context(), p, off); err != nil {
-		t.Fatal(err)
-	}
-	return p[0]
-}
-
-// want fails unless err is of a kind.
-func want(t *testing.T, err, kind error) {
-	t.Helper()
-	if !errors.Is(err, kind) {
-		t.Errorf("error %v, want %v", err, kind)
-	}
-}
-
-// backup makes a version through the API.
-func backup(t *testing.T, c *api.Client, name string, media ...string) []*atollv1.Version {
-	t.Helper()
-	resp, err := c.Versions.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: media, Name: name, Memo: "memo of " + name})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return resp.Versions
-}
-
-// differences reads a whole difference through the API.
-func differences(t *testing.T, c *api.Client, name, from string) string {
-	t.Helper()
-	in, err := c.Versions.Diff(t.Context(), &atollv1.DiffRequest{Name: name, From: from})
-	if err != nil {
-		t.Fatal(err)
-	}
-	var out []string
-	for in.Receive() {
-		for _, e := range in.Msg().Extents {
-			text := fmt.Sprintf("%d+%d", e.Offset>>12, e.Length>>12)
-			if e.Zero {
-				text += "z"
-			}
-			out = append(out, text)
-		}
-	}
-	if err := in.Err(); err != nil {
-		t.Fatal(err)
-	}
-	return strings.Join(out, " ")
-}
 
 // The life of versions: made, listed, read, compared, renamed, released,
 // restored, deleted.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/host/hosttest"
 	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
 )
 
 // Run starts a small cluster in this process, calls fn and takes everything away
@@ -49,17 +50,21 @@ func start(dir string) (*server.Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	flags := pflag.NewFlagSet("server", pflag.ContinueOnError)
-	server.AddFlags(flags)
-	args := []string{"--data", dir, "--listen", fmt.Sprintf("127.0.0.1:%d", port), "--nbd", "none", "--spare", "0", "--disk-limit", "4G", "--memory", "128M"}
-	if err := flags.Parse(args); err != nil {
-		return nil, err
-	}
-	cfg, err := server.LoadConfig(flags, []string{"ATOLL_CONFIG=/dev/null"})
+	cfg, err := load(clienttest.Flags(dir, fmt.Sprintf("127.0.0.1:%d", port)))
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	return server.Start(ctx, cfg, server.Options{Log: slog.New(slog.DiscardHandler), Version: "test"})
+}
+
+// load reads a configuration from flags alone.
+func load(args []string) (*server.Config, error) {
+	flags := pflag.NewFlagSet("server", pflag.ContinueOnError)
+	server.AddFlags(flags)
+	if err := flags.Parse(args); err != nil {
+		return nil, err
+	}
+	return server.LoadConfig(flags, []string{"ATOLL_CONFIG=/dev/null"})
 }

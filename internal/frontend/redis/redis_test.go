@@ -1,49 +1,32 @@
-package server
+package redis_test
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// redisClient sends commands as a person types them.
-type redisClient struct {
-	t *testing.T
-	net.Conn
-	r *bufio.Reader
-}
+// redisClient adds this package's checks to a connection.
+type redisClient struct{ *clienttest.Redis }
 
-func dialRedis(t *testing.T, s *Server) *redisClient {
+func dialRedis(t *testing.T, s *server.Server) *redisClient {
 	t.Helper()
-	c, err := net.Dial("tcp", s.RedisAddr())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close() })
-	return &redisClient{t, c, bufio.NewReader(c)}
+	return &redisClient{clienttest.DialRedis(t, s)}
 }
 
 // want sends a command and compares the reply, of one line or one bulk.
 func (c *redisClient) want(reply, command string) {
-	c.t.Helper()
-	c.SetDeadline(time.Now().Add(30 * time.Second))
-	io.WriteString(c, command+"\r\n")
-	line, err := c.r.ReadString('\n')
-	if err == nil && line[0] == '$' && line[1] != '-' {
-		line, err = c.r.ReadString('\n')
-	}
-	if line = strings.TrimSpace(line); err != nil || line != reply {
-		c.t.Errorf("%s: %q, %v, want %q", command, line, err, reply)
-	}
+	c.T.Helper()
+	c.Want(reply, command)
 }
 
 // A client of Redis makes a database by writing to it, reads its versions, sees a
@@ -52,8 +35,8 @@ func TestRedisDoor(t *testing.T) {
 	dir := testDir(t)
 	cfg := testConfig(t, dir)
 	cfg.Redis = "127.0.0.1:0"
-	s := start(t, cfg, Options{})
-	b, ctx := s.control, t.Context()
+	s := start(t, cfg, server.Options{})
+	b, ctx := s.Control(), t.Context()
 	c := dialRedis(t, s)
 	c.want("$-1", "GET greeting")
 	c.want("+OK", "SET greeting hello")
@@ -75,7 +58,7 @@ func TestRedisDoor(t *testing.T) {
 	if err := s.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	s = start(t, cfg, Options{})
+	s = start(t, cfg, server.Options{})
 	c = dialRedis(t, s)
 	c.want("hello", "GET greeting")
 	c.want(":20", "LLEN list")
@@ -84,28 +67,23 @@ func TestRedisDoor(t *testing.T) {
 // A database is used at every server, whichever has it open: with pipelines, transactions,
 // watched keys and clients that block.
 func TestRelayRedis(t *testing.T) {
-	cfg := testConfig(t, testDir(t), "--disk", testDir(t))
-	cfg.Redis = "127.0.0.1:0"
-	first := start(t, cfg, Options{})
-	cfg = testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0))
-	cfg.Redis = "127.0.0.1:0"
-	second := start(t, cfg, Options{})
+	first, second := servertest.Pair(t)
 	near, far := dialRedis(t, second), dialRedis(t, first)
 	near.want("+OK", "SET greeting hello")
 	far.want("hello", "GET greeting")
 	far.want("+OK", "SET n 1")
 	near.want("1", "GET n")
-	if _, ok := hosted(first, "db0"); ok {
+	if clienttest.IsOpen(first, "db0") {
 		t.Fatal("the first server has opened a database of the second")
 	}
 
 	io.WriteString(far, "INCR n\r\nINCR n\r\nPING\r\nINCR n\r\nSELECT 1\r\nSET here 1\r\nSELECT 0\r\nGET n\r\n")
 	for _, want := range []string{":2", ":3", "+PONG", ":4", "+OK", "+OK", "+OK", "$1", "4"} {
-		if line, err := far.r.ReadString('\n'); err != nil || strings.TrimSpace(line) != want {
+		if line, err := far.Reader.ReadString('\n'); err != nil || strings.TrimSpace(line) != want {
 			t.Fatalf("in a pipeline: %q, %v, want %s", line, err, want)
 		}
 	}
-	if _, ok := hosted(first, "db1"); !ok {
+	if !clienttest.IsOpen(first, "db1") {
 		t.Error("a new database is not where its first client is")
 	}
 	near.want("+OK", "SELECT 1")
@@ -120,7 +98,7 @@ func TestRelayRedis(t *testing.T) {
 	far.want("+OK", "MULTI")
 	far.want("+QUEUED", "INCR n")
 	far.want("*1", "EXEC")
-	if line, err := far.r.ReadString('\n'); err != nil || line != ":11\r\n" {
+	if line, err := far.Reader.ReadString('\n'); err != nil || line != ":11\r\n" {
 		t.Errorf("result of a transaction: %q, %v", line, err)
 	}
 	far.want("-WRONGTYPE Operation against a key holding the wrong kind of value", "LPUSH n x")
@@ -128,7 +106,7 @@ func TestRelayRedis(t *testing.T) {
 	io.WriteString(far, "BLPOP queue 0\r\n")
 	near.want(":1", "RPUSH queue job")
 	for _, want := range []string{"*2", "$5", "queue", "$3", "job"} {
-		if line, err := far.r.ReadString('\n'); err != nil || strings.TrimSpace(line) != want {
+		if line, err := far.Reader.ReadString('\n'); err != nil || strings.TrimSpace(line) != want {
 			t.Fatalf("from a queue: %q, %v, want %s", line, err, want)
 		}
 	}
@@ -137,7 +115,7 @@ func TestRelayRedis(t *testing.T) {
 	io.WriteString(three, "HELLO 3\r\nPING\r\n")
 	for line := ""; line != "+PONG\r\n"; {
 		var err error
-		if line, err = three.r.ReadString('\n'); err != nil {
+		if line, err = three.Reader.ReadString('\n'); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -155,10 +133,10 @@ func TestDatabaseIsDeletedAfterItsClientLeft(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t, testDir(t))
 	cfg.Redis = "127.0.0.1:0"
-	s := start(t, cfg, Options{})
+	s := start(t, cfg, server.Options{})
 	defer mustStop(t, s)
 	remove := func() error {
-		_, err := s.control.DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "db0"})
+		_, err := s.Control().DeleteVolume(t.Context(), &atollv1.DeleteVolumeRequest{Name: "db0"})
 		return err
 	}
 	c := dialRedis(t, s)
@@ -168,7 +146,7 @@ func TestDatabaseIsDeletedAfterItsClientLeft(t *testing.T) {
 	}
 	c.want("hello", "GET greeting")
 	c.want("+OK", "QUIT")
-	if _, err := c.r.ReadByte(); err != io.EOF {
+	if _, err := c.Reader.ReadByte(); err != io.EOF {
 		t.Fatalf("after QUIT: %v", err)
 	}
 	if err := remove(); err != nil {
@@ -182,17 +160,17 @@ func TestRedisMessagesCrossServers(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t, testDir(t))
 	cfg.Redis = "127.0.0.1:0"
-	first := start(t, cfg, Options{})
-	cfg = testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0))
+	first := start(t, cfg, server.Options{})
+	cfg = testConfig(t, testDir(t), "--roles", "gateway", "--join", first.APIAddr(), "--token", clienttest.Token(t, first, 0))
 	cfg.Redis = "127.0.0.1:0"
-	second := start(t, cfg, Options{})
+	second := start(t, cfg, server.Options{})
 	defer mustStop(t, second)
 	publisher, subscriber := dialRedis(t, first), dialRedis(t, second)
 	hears := func(last string) {
 		t.Helper()
 		for line := ""; line != last+"\r\n"; {
 			var err error
-			if line, err = subscriber.r.ReadString('\n'); err != nil {
+			if line, err = subscriber.Reader.ReadString('\n'); err != nil {
 				t.Fatalf("waiting for %s: %v", last, err)
 			}
 		}

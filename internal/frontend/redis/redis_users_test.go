@@ -1,25 +1,25 @@
-package server
+package redis_test
 
 import (
-	"bufio"
 	"crypto/tls"
 	"net"
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // dialRedisTLS connects to a door that is open beyond loopback.
-func dialRedisTLS(t *testing.T, s *Server) *redisClient {
+func dialRedisTLS(t *testing.T, s *server.Server) *redisClient {
 	t.Helper()
 	_, port, _ := net.SplitHostPort(s.RedisAddr())
 	c, err := tls.Dial("tcp", "127.0.0.1:"+port, &tls.Config{InsecureSkipVerify: true})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { c.Close() })
-	return &redisClient{t, c, bufio.NewReader(c)}
+	return &redisClient{clienttest.NewRedis(t, c)}
 }
 
 // Beyond loopback clients of Redis speak TLS and are users of Atoll, each with databases of its
@@ -29,12 +29,12 @@ func TestRedisUsers(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t, testDir(t), "--disk", testDir(t))
 	cfg.Redis = "0.0.0.0:0"
-	first := start(t, cfg, Options{})
-	cfg = testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0))
+	first := start(t, cfg, server.Options{})
+	cfg = testConfig(t, testDir(t), "--roles", "gateway", "--join", first.APIAddr(), "--token", clienttest.Token(t, first, 0))
 	cfg.Redis = "0.0.0.0:0"
-	second := start(t, cfg, Options{})
+	second := start(t, cfg, server.Options{})
 	for _, u := range []*atollv1.CreateUserRequest{{Name: "alice", Password: "a"}, {Name: "bob", Password: "b"}, {Name: "carol", Password: "c", Admin: true}} {
-		if _, err := first.control.CreateUser(t.Context(), u); err != nil {
+		if _, err := first.Control().CreateUser(t.Context(), u); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -46,7 +46,7 @@ func TestRedisUsers(t *testing.T) {
 	alice.want("+OK", "AUTH alice a")
 	alice.want("alice", "ACL WHOAMI")
 	alice.want("+OK", "SET k hers")
-	if rec, err := first.cat.MediumByName(t.Context(), "alice/db0"); err != nil || rec.Owner != "alice" {
+	if rec, err := first.Env().Catalog.MediumByName(t.Context(), "alice/db0"); err != nil || rec.Owner != "alice" {
 		t.Errorf("alice/db0 belongs to %q, %v", rec.Owner, err)
 	}
 

@@ -1,4 +1,4 @@
-package server
+package files_test
 
 import (
 	"errors"
@@ -14,6 +14,9 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/files"
 	"github.com/atollstore/atoll/internal/gateway/fuse"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -24,51 +27,21 @@ func needFUSE(t *testing.T) {
 	}
 }
 
-func makeFiles(t *testing.T, s *Server, name string) {
+func makeFiles(t *testing.T, s *server.Server, name string) {
 	t.Helper()
-	if _, err := s.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs"}); err != nil {
+	if _, err := s.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: name, Kind: "fs"}); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// mountPoint is a directory that has no mount after the test, and nothing written to it.
-func mountPoint(t *testing.T) string {
-	dir := t.TempDir()
-	t.Cleanup(func() {
-		_ = fuse.Clear(dir) // if there is one
-		if list, err := os.ReadDir(dir); err != nil || len(list) > 0 {
-			t.Errorf("below the mount there are %v, %v", list, err)
-		}
-	})
-	return dir
-}
-
-func mountFiles(t *testing.T, s *Server, name, path, dir string) string {
+func unmountFiles(t *testing.T, s *server.Server, dir string) {
 	t.Helper()
-	if _, err := s.control.MountFiles(t.Context(), &atollv1.MountRequest{Name: name, Path: path, Dir: dir}); err != nil {
-		t.Fatal(err)
-	}
-	return dir
-}
-
-func unmountFiles(t *testing.T, s *Server, dir string) {
-	t.Helper()
-	if _, err := s.control.UnmountFiles(t.Context(), &atollv1.UnmountRequest{Dir: dir, Force: true}); err != nil {
+	if _, err := s.Control().UnmountFiles(t.Context(), &atollv1.UnmountRequest{Dir: dir, Force: true}); err != nil {
 		t.Fatal(err)
 	}
 	if name, _ := fuse.Found(dir, time.Second); name != "" {
 		t.Errorf("%s is still on %s", name, dir)
 	}
-}
-
-// writeSynced makes a file, durably.
-func writeSynced(name string, text []byte) error {
-	f, err := os.Create(name)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(text)
-	return errors.Join(err, f.Sync(), f.Close())
 }
 
 // shows waits until a mount is served and has a file with a text.
@@ -120,19 +93,19 @@ func TestMountMadeAgain(t *testing.T) {
 	t.Parallel()
 	below, data := mountPoint(t), testDir(t)
 	dir := filepath.Join(t.TempDir(), "link") // the kernel lists it by another name
-	s := start(t, testConfig(t, data), Options{})
+	s := start(t, testConfig(t, data), server.Options{})
 	makeFiles(t, s, "photos")
 	if err := os.Symlink(below, dir); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.control.MountFiles(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: dir, Flags: "noexec"}); err != nil {
+	if _, err := s.Control().MountFiles(t.Context(), &atollv1.MountRequest{Name: "photos", Dir: dir, Flags: "noexec"}); err != nil {
 		t.Fatal(err)
 	}
 	file := filepath.Join(dir, "f")
-	if err := writeSynced(file, []byte("monday")); err != nil {
+	if err := clienttest.WriteSynced(file, []byte("monday")); err != nil {
 		t.Fatal(err)
 	}
-	backup(t, client(t, s), "monday", "photos")
+	clienttest.CreateVersion(t, client(t, s), "monday", "photos")
 	open, err := os.OpenFile(file, os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -143,7 +116,7 @@ func TestMountMadeAgain(t *testing.T) {
 	}
 	stop := knock(t, dir)
 	defer stop()
-	if _, err := s.control.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "photos@monday"}); err != nil {
+	if _, err := s.Control().RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "photos@monday"}); err != nil {
 		t.Fatal(err)
 	}
 	shows(t, dir, "f", "monday")
@@ -157,14 +130,14 @@ func TestMountMadeAgain(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "lost"), nil, 0o644); !errors.Is(err, syscall.ENOTCONN) {
 		t.Errorf("a file is made while the server is stopped: %v", err)
 	}
-	s = start(t, testConfig(t, data), Options{})
+	s = start(t, testConfig(t, data), server.Options{})
 	defer mustStop(t, s)
 	shows(t, dir, "f", "wednesday")
 	if flags, _ := fuse.Flags(dir); flags&syscall.MS_NOEXEC == 0 {
 		t.Error("its options are lost")
 	}
 	stop()
-	checkAll(t, s, "photos")
+	clienttest.CheckMedia(t, s, "photos")
 	unmountFiles(t, s, dir)
 }
 
@@ -174,11 +147,11 @@ func TestMountThatStaysAway(t *testing.T) {
 	needFUSE(t)
 	t.Parallel()
 	dir := mountPoint(t)
-	s := start(t, testConfig(t, testDir(t)), Options{})
+	s := servertest.New(t)
 	defer mustStop(t, s)
-	b := s.control
+	b := s.Control()
 	makeFiles(t, s, "photos")
-	backup(t, client(t, s), "empty", "photos")
+	clienttest.CreateVersion(t, client(t, s), "empty", "photos")
 	if err := files.At(client(t, s).Do, "photos").Mkdir(t.Context(), "2024", files.Attrs{}, false); err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package server
+package nbd_test
 
 import (
 	"bytes"
@@ -12,42 +12,32 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// loseCache ends a volume at its primary as a crash does.
-func loseCache(t *testing.T, primary *Server, name string) {
-	t.Helper()
-	o, ok := hosted(primary, name)
-	if !ok {
-		t.Fatalf("%s is not open at its primary", name)
-	}
-	o.Medium.Doubt()
-	o.Volume.Abort()
-	primary.volumes.Drop(o)
-	<-o.Ended
-}
-
 // openAt makes a server a volume's primary, also while a gateway is taking it over.
-func openAt(t *testing.T, s *Server, name string) {
+func openAt(t *testing.T, s *server.Server, name string) {
 	t.Helper()
 	c := client(t, s)
 	eventually(t, "the volume has moved", func() bool {
-		_, err := c.Volumes.MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: name, To: s.apiAddr})
-		o, ok := hosted(s, name)
+		_, err := c.Volumes.MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: name, To: s.APIAddr()})
+		o, ok := clienttest.Handle(s, name)
 		return err == nil && ok && o.Usable()
 	})
 }
 
 // replayCluster has plain NBD clients at two gateways, and their volumes at a third server.
-type replayCluster struct{ gateway, other, primary *Server }
+type replayCluster struct{ gateway, other, primary *server.Server }
 
 func TestGatewayReplays(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	t.Parallel()
 	var r replayCluster
-	r.gateway, r.primary = pair(t, Options{})
-	r.other = start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", r.gateway.cfg.Listen, "--token", token(t, r.gateway, 0)), Options{})
+	r.gateway, r.primary = servertest.Pair(t)
+	r.other = servertest.Join(t, r.gateway)
 	for name, test := range map[string]func(*testing.T, string){
 		"unflushed": r.testUnflushed, "idle": r.testIdle, "reader": r.testReader, "elsewhere": r.testFlushElsewhere,
 		"overwritten": r.testOverwritten, "restored": r.testRestored, "unanswered": r.testUnanswered,
@@ -80,7 +70,7 @@ func wantText(t *testing.T, c *nbd.Client, text string) {
 // takes over. A write with FUA stays above older ones.
 func (r replayCluster) testUnflushed(t *testing.T, name string) {
 	one, two := dialNBD(t, r.gateway, name), dialNBD(t, r.gateway, name)
-	for i, next := range []*Server{r.other, r.gateway} {
+	for i, next := range []*server.Server{r.other, r.gateway} {
 		writeAt(t, one, "aaaaaaaa", 0, false)
 		writeAt(t, one, "bb", 0, true)
 		writeAt(t, one, string(rune('0'+i))+"ccc", 3, false)
@@ -100,7 +90,7 @@ func (r replayCluster) testUnflushed(t *testing.T, name string) {
 // The gateway replays by itself when its clients send nothing.
 func (r replayCluster) testIdle(t *testing.T, name string) {
 	writeAt(t, dialNBD(t, r.gateway, name), "idle", 0, false)
-	f := r.gateway.nbd.FollowerOf(catalogRecord(t, r.gateway, name).ID)
+	f := r.gateway.NBD().FollowerOf(clienttest.MediumID(t, r.gateway, name))
 	before := f.At.Load()
 	loseCache(t, r.primary, name)
 	eventually(t, "the gateway has found the next primary", func() bool { return f.At.Load() != before })
@@ -118,7 +108,7 @@ func (r replayCluster) testReader(t *testing.T, name string) {
 
 // A flush fails where the gateway does not have all lost writes.
 func (r replayCluster) testFlushElsewhere(t *testing.T, name string) {
-	for _, elsewhere := range []*Server{r.primary, r.other} {
+	for _, elsewhere := range []*server.Server{r.primary, r.other} {
 		openAt(t, r.primary, name)
 		c := dialNBD(t, r.gateway, name)
 		writeAt(t, c, "here", 0, false)
@@ -143,7 +133,7 @@ func (r replayCluster) testOverwritten(t *testing.T, name string) {
 func (r replayCluster) testRestored(t *testing.T, name string) {
 	c, control := dialNBD(t, r.gateway, name), client(t, r.gateway)
 	writeAt(t, c, "saved", 0, false)
-	backup(t, control, "saved", name)
+	clienttest.CreateVersion(t, control, "saved", name)
 	writeAt(t, c, "later", 0, false)
 	if _, err := control.Versions.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: name + "@saved"}); err != nil {
 		t.Fatal(err)
@@ -158,7 +148,7 @@ func (r replayCluster) testUnanswered(t *testing.T, name string) {
 	c := dialNBD(t, r.gateway, name)
 	writeAt(t, c, "first", 0, false)
 	calls := 0
-	err := r.gateway.nbd.FollowerOf(catalogRecord(t, r.gateway, name).ID).Change(t.Context(), func(*nbdfront.Target) error {
+	err := r.gateway.NBD().FollowerOf(clienttest.MediumID(t, r.gateway, name)).Change(t.Context(), func(*nbdfront.Target) error {
 		if calls++; calls > 1 {
 			return nil
 		}
@@ -185,7 +175,7 @@ func (r replayCluster) testTurns(t *testing.T, name string) {
 // Neither a reader nor a refused import takes the role from a sole writer that is late.
 func (r replayCluster) testLateReplay(t *testing.T, name string) {
 	at := nbd.Attachment{ID: atoll.UUID{1}, Generation: 1}
-	c, err := attached{}.dial(t, r.primary, name, at)
+	c, err := clienttest.DialAttachment(t, r.primary, name, at)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,7 +186,7 @@ func (r replayCluster) testLateReplay(t *testing.T, name string) {
 	_, err = client(t, r.primary).Versions.BeginImport(t.Context(), &atollv1.BeginImportRequest{Name: name, InPlace: true})
 	want(t, err, atoll.ErrBusy)
 	at.Generation++
-	if c, err = (attached{}).dial(t, r.primary, name, at); err != nil {
+	if c, err = clienttest.DialAttachment(t, r.primary, name, at); err != nil {
 		t.Fatal(err)
 	}
 	if e, _ := c.Attached(); e.Role != nbd.SoleWriter {
@@ -246,7 +236,7 @@ func (r replayCluster) testRoles(t *testing.T, name string) {
 	connect := func(role nbd.Role) *nbd.Client {
 		t.Helper()
 		at.Generation++
-		c, err := attached{}.dial(t, r.primary, name, at)
+		c, err := clienttest.DialAttachment(t, r.primary, name, at)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,4 +1,4 @@
-package server
+package redis_test
 
 import (
 	"context"
@@ -18,6 +18,9 @@ import (
 
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -129,18 +132,18 @@ func (h *redisHistory) goesOn(t *testing.T) {
 // Clients of Redis at two servers see one order of things while their database is moved back and
 // forth, and taken from an owner that ends in the middle of its work.
 func TestRedisLinearizable(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	t.Parallel()
-	first, second := pair(t, Options{})
+	first, second := servertest.Pair(t)
 	dialRedis(t, first).want("+OK", "SET there 1")
 	h := &redisHistory{begun: time.Now()}
 	var wg sync.WaitGroup
 	end := func() { h.stop.Store(true); wg.Wait() }
 	defer end()
 	for id := range h.ops {
-		wg.Go(func() { h.client(t.Context(), id, []*Server{first, second}[id%2].RedisAddr()) })
+		wg.Go(func() { h.client(t.Context(), id, []*server.Server{first, second}[id%2].RedisAddr()) })
 	}
-	for _, to := range []*Server{second, first, second, first, second} {
+	for _, to := range []*server.Server{second, first, second, first, second} {
 		h.goesOn(t)
 		moveTo(t, first, "db0", to)
 	}
@@ -148,18 +151,15 @@ func TestRedisLinearizable(t *testing.T) {
 	// Here the heir does not wait for the end of the lease, which is what keeps an owner that lives
 	// from reading what is out of date. Writes are fenced whatever the time.
 	h.writes.Store(true)
-	o, _ := hosted(second, "db0")
-	stay, err := second.volumes.Visit(t.Context(), catalog.KindDB, "db0")
-	if err != nil {
+	o, _ := clienttest.Handle(second, "db0")
+	engine, release := clienttest.OpenEngine(t, second, catalog.KindDB, "db0")
+	clienttest.TakeOver(t, first, "db0")
+	engine.(*db.DB).Abort()
+	release()
+	if err := first.Env().Catalog.EndSession(t.Context(), second.Env().Session().ID()); err != nil {
 		t.Fatal(err)
 	}
-	takeOver(t, first, o)
-	stay.Engine.(*db.DB).Abort()
-	stay.Leave()
-	if err := first.cat.EndSession(t.Context(), second.session().ID()); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the owner has lost it", func() bool { now, _ := hosted(second, "db0"); return now != o })
+	eventually(t, "the owner has lost it", func() bool { now, _ := clienttest.Handle(second, "db0"); return now != o })
 	h.goesOn(t)
 	h.writes.Store(false)
 	h.goesOn(t)

@@ -1,8 +1,7 @@
-package server
+package nbd_test
 
 import (
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"slices"
 	"strings"
@@ -15,36 +14,22 @@ import (
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/pki"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 )
-
-// showing is the TLS configuration of a user's program.
-func showing(t *testing.T, s *Server, user string) *tls.Config {
-	t.Helper()
-	c, err := s.control.CertifyUser(t.Context(), &atollv1.CertifyUserRequest{Name: user})
-	if err != nil {
-		t.Fatal(err)
-	}
-	pair, err := tls.X509KeyPair([]byte(c.Certificate), []byte(c.Key))
-	if err != nil {
-		t.Fatal(err)
-	}
-	pool := x509.NewCertPool()
-	pool.AppendCertsFromPEM([]byte(c.Ca))
-	return &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: pool}
-}
 
 // Over NBD a user reaches what it owns, by its certificate, and nothing else.
 func TestDoorCertificates(t *testing.T) {
-	s := start(t, testConfig(t, testDir(t), "--nbd", freePort(t), "--nbd-auth", "users"), Options{})
+	s := servertest.New(t, "--nbd", clienttest.FreePort(t), "--nbd-auth", "users")
 	defer mustStop(t, s)
-	people(t, s)
+	clienttest.CreateUsers(t, s)
 	create(t, s, "roots", "")
-	b := s.control
+	b := s.Control()
 	if _, err := b.CreateUser(t.Context(), &atollv1.CreateUserRequest{Name: "ghost", Password: "x"}); err != nil {
 		t.Fatal(err)
 	}
 	alice, bob, carol, ghost := showing(t, s, "alice"), showing(t, s, "bob"), showing(t, s, "carol"), showing(t, s, "ghost")
-	if err := s.cat.RemoveUser(t.Context(), "ghost"); err != nil {
+	if err := s.Env().Catalog.RemoveUser(t.Context(), "ghost"); err != nil {
 		t.Fatal(err)
 	}
 	other, err := pki.NewCA(atoll.UUID{1}, time.Now())
@@ -73,7 +58,7 @@ func TestDoorCertificates(t *testing.T) {
 		{"alice", alice, "disk hers/disk", nil, atoll.ErrDenied, true},
 		{"bob", bob, "", atoll.ErrDenied, atoll.ErrDenied, false},
 		{"carol, an administrator", carol, "disk hers/disk roots", nil, nil, true},
-		{"a member", s.home.Identity.ClientTLS(""), "disk hers/disk roots", nil, nil, true},
+		{"a member", s.Env().Identity.ClientTLS(""), "disk hers/disk roots", nil, nil, true},
 		{"a removed user", ghost, "error", atoll.ErrDenied, atoll.ErrDenied, false},
 		{"another authority's alice", impostor, "", atoll.ErrDenied, atoll.ErrDenied, false},
 		{"nobody", nobody, "", atoll.ErrDenied, atoll.ErrDenied, false},
@@ -108,7 +93,7 @@ func TestDoorCertificates(t *testing.T) {
 			}
 		}
 	}
-	unix := nbd.Address{Network: "unix", Addr: s.nbdSocket(), Export: "roots"}.String()
+	unix := nbd.Address{Network: "unix", Addr: clienttest.NBDSocket(s), Export: "roots"}.String()
 	if conn, err := nbd.Dial(t.Context(), unix, nbd.DialOptions{}); err != nil {
 		t.Errorf("the server's user on the socket: %v", err)
 	} else if err := conn.Close(); err != nil {
@@ -119,10 +104,10 @@ func TestDoorCertificates(t *testing.T) {
 // Whoever may use a volume by the API gets an address that opens it, for a time, and
 // only it.
 func TestDoorKeys(t *testing.T) {
-	s := start(t, testConfig(t, testDir(t), "--nbd", freePort(t), "--nbd-auth", "users"), Options{})
+	s := servertest.New(t, "--nbd", clienttest.FreePort(t), "--nbd-auth", "users")
 	defer mustStop(t, s)
-	people(t, s)
-	b, ctx := s.control, t.Context()
+	clienttest.CreateUsers(t, s)
+	b, ctx := s.Control(), t.Context()
 	as := func(user, password string) *api.Client {
 		c, err := api.NewClient(s.APIAddr(), api.Credential{User: user, Password: password}, nil)
 		if err != nil {
@@ -156,12 +141,12 @@ func TestDoorKeys(t *testing.T) {
 	if _, err := alice.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"disk"}, Name: "monday"}); err != nil {
 		t.Fatal(err)
 	}
-	rec, err := s.cat.MediumByName(ctx, "disk")
+	rec, err := s.Env().Catalog.MediumByName(ctx, "disk")
 	if err != nil {
 		t.Fatal(err)
 	}
 	past := addr
-	past.Export = "disk@@" + s.logins.Keys.Issue(rec, time.Now().Add(-time.Second))
+	past.Export = "disk@@" + s.Env().Auth.Keys.Issue(rec, time.Now().Add(-time.Second))
 	wrong := addr
 	wrong.Export = addr.Export[:len(addr.Export)-1] + "!"
 	for _, c := range []struct {
@@ -182,7 +167,7 @@ func TestDoorKeys(t *testing.T) {
 			t.Errorf("%s: %v, want %v", c.what, err, c.kind)
 		}
 	}
-	for _, conn := range s.volumes.NBDConnections() {
+	for _, conn := range s.Media().NBDConnections() {
 		if strings.Contains(conn.Export, "@@") {
 			t.Errorf("the list of connections tells a key: %s", conn.Export)
 		}
@@ -228,7 +213,7 @@ func TestDoorKeys(t *testing.T) {
 // On loopback everyone is served, as long as nothing else is said; a key in a name
 // does no harm there.
 func TestDoorOpen(t *testing.T) {
-	s := start(t, testConfig(t, testDir(t), "--nbd", freePort(t)), Options{})
+	s := servertest.New(t, "--nbd", clienttest.FreePort(t))
 	defer mustStop(t, s)
 	create(t, s, "disk1", "")
 	for _, export := range []string{"disk1", "disk1@@" + strings.Repeat("a", auth.KeyText), ""} {

@@ -1,8 +1,7 @@
-package server
+package route_test
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -13,31 +12,11 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
-
-// pair starts two servers, both with doors for Redis, of which the first has the disks.
-func pair(t *testing.T, o Options) (first, second *Server) {
-	t.Helper()
-	cfg := testConfig(t, testDir(t), "--disk", testDir(t))
-	cfg.Redis = "127.0.0.1:0"
-	first = start(t, cfg, o)
-	cfg = testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0))
-	cfg.Redis = "127.0.0.1:0"
-	return first, start(t, cfg, o)
-}
-
-func moveTo(t *testing.T, asked *Server, name string, to *Server) {
-	t.Helper()
-	_, err := client(t, asked).Volumes.MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: name, To: to.apiAddr})
-	if err != nil {
-		t.Fatalf("move %s: %v", name, err)
-	}
-	if _, ok := hosted(to, name); !ok {
-		t.Errorf("%s is not open where it was moved to", name)
-	}
-}
 
 // pauses finds the longest time between two successes.
 type pauses struct {
@@ -58,7 +37,7 @@ func (p *pauses) note() {
 // them. No client is disconnected or sees an error, and nothing acknowledged is lost.
 func TestMoveUnderLoad(t *testing.T) {
 	tiertest.Standard(t)
-	first, second := pair(t, Options{})
+	first, second := servertest.Pair(t)
 	ctx := t.Context()
 	create(t, first, "disk1", "writeback")
 	var stop atomic.Bool
@@ -66,7 +45,7 @@ func TestMoveUnderLoad(t *testing.T) {
 	const blocks = 64
 	var written [2][blocks]uint64
 	var disks [2]pauses
-	for i, s := range []*Server{first, second} {
+	for i, s := range []*server.Server{first, second} {
 		c := dialNBD(t, s, "disk1")
 		wg.Go(func() {
 			p := make([]byte, atoll.BlockSize)
@@ -90,11 +69,11 @@ func TestMoveUnderLoad(t *testing.T) {
 		})
 	}
 	var counts [2]pauses
-	for i, s := range []*Server{first, second} {
+	for i, s := range []*server.Server{first, second} {
 		c := dialRedis(t, s)
 		wg.Go(func() {
 			for n := 1; !stop.Load(); n++ {
-				c.want(fmt.Sprintf(":%d", n), fmt.Sprintf("INCR n%d", i))
+				c.Want(fmt.Sprintf(":%d", n), fmt.Sprintf("INCR n%d", i))
 				counts[i].note()
 				if t.Failed() {
 					return
@@ -102,9 +81,9 @@ func TestMoveUnderLoad(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "clients are at it", func() bool { _, ok := hosted(first, "db0"); _, far := hosted(second, "db0"); return ok || far })
+	eventually(t, "clients are at it", func() bool { return isOpen(first, "db0") || isOpen(second, "db0") })
 	for i := range 10 {
-		to := []*Server{second, first}[i%2]
+		to := []*server.Server{second, first}[i%2]
 		moveTo(t, first, "disk1", to)
 		moveTo(t, second, "db0", to)
 	}
@@ -124,7 +103,7 @@ func TestMoveUnderLoad(t *testing.T) {
 	}
 	r := dialRedis(t, first)
 	for i := range counts {
-		r.want(fmt.Sprint(counts[i].count), fmt.Sprintf("GET n%d", i))
+		r.Want(fmt.Sprint(counts[i].count), fmt.Sprintf("GET n%d", i))
 	}
 }
 
@@ -132,28 +111,28 @@ func TestMoveUnderLoad(t *testing.T) {
 // the connections that there were, also those that wait in a queue or have begun a
 // transaction.
 func TestStopHandsOver(t *testing.T) {
-	first, second := pair(t, Options{})
+	first, second := servertest.Pair(t)
 	ctx := t.Context()
 	create(t, first, "disk1", "writeback")
 	near := dialNBD(t, second, "disk1")
 	if err := near.WriteAt(ctx, []byte("not flushed"), 0, false); err != nil {
 		t.Fatal(err)
 	}
-	dialRedis(t, second).want("+OK", "SET n 1")
+	dialRedis(t, second).Want("+OK", "SET n 1")
 	disk, queue, trans, watcher := dialNBD(t, first, "disk1"), dialRedis(t, first), dialRedis(t, first), dialRedis(t, first)
-	trans.want("1", "GET n")
-	watcher.want("+OK", "WATCH n")
-	trans.want("+OK", "MULTI")
-	trans.want("+QUEUED", "INCR n")
-	watcher.want("+OK", "MULTI")
-	watcher.want("+QUEUED", "INCR n")
+	trans.Want("1", "GET n")
+	watcher.Want("+OK", "WATCH n")
+	trans.Want("+OK", "MULTI")
+	trans.Want("+QUEUED", "INCR n")
+	watcher.Want("+OK", "MULTI")
+	watcher.Want("+QUEUED", "INCR n")
 	fmt.Fprint(queue, "BLPOP queue 0\r\n")
 	eventually(t, "a client waits", func() bool {
 		c := dialRedis(t, second)
 		defer c.Close()
 		fmt.Fprint(c, "INFO clients\r\n")
 		for {
-			line, err := c.r.ReadString('\n')
+			line, err := c.Reader.ReadString('\n')
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -168,14 +147,14 @@ func TestStopHandsOver(t *testing.T) {
 	if err := disk.ReadAt(ctx, p, 0); err != nil || string(p) != "not flushed" {
 		t.Errorf("read after the owner's end: %q, %v", p, err)
 	}
-	trans.want("*1", "EXEC")
-	if line, err := trans.r.ReadString('\n'); err != nil || line != ":2\r\n" {
+	trans.Want("*1", "EXEC")
+	if line, err := trans.Reader.ReadString('\n'); err != nil || line != ":2\r\n" {
 		t.Errorf("result of a transaction: %q, %v", line, err)
 	}
-	watcher.want("*-1", "EXEC") // nobody knows what happened to the key meanwhile
-	trans.want(":1", "RPUSH queue job")
+	watcher.Want("*-1", "EXEC") // nobody knows what happened to the key meanwhile
+	trans.Want(":1", "RPUSH queue job")
 	for _, want := range []string{"*2", "$5", "queue", "$3", "job"} {
-		if line, err := queue.r.ReadString('\n'); err != nil || strings.TrimSpace(line) != want {
+		if line, err := queue.Reader.ReadString('\n'); err != nil || strings.TrimSpace(line) != want {
 			t.Fatalf("from a queue: %q, %v, want %s", line, err, want)
 		}
 	}
@@ -185,7 +164,7 @@ func TestStopHandsOver(t *testing.T) {
 // When an owner dies, clients of other servers go on only if nothing that was acknowledged
 // is lost with it.
 func TestFollowTheDead(t *testing.T) {
-	first, second := pair(t, Options{})
+	first, second := servertest.Pair(t)
 	ctx := t.Context()
 	for _, cache := range []string{"writethrough", "writeback"} {
 		create(t, first, cache, cache)
@@ -196,13 +175,12 @@ func TestFollowTheDead(t *testing.T) {
 		if err := dialNBD(t, second, name).WriteAt(ctx, []byte(name), 0, false); err != nil {
 			t.Fatal(err)
 		}
-		o, _ := hosted(second, name)
-		takeOver(t, first, o)
+		clienttest.TakeOver(t, first, name)
 	}
-	if err := first.cat.EndSession(ctx, second.session().ID()); err != nil { // by which it notices
+	if err := first.Env().Catalog.EndSession(ctx, second.Env().Session().ID()); err != nil { // by which it notices
 		t.Fatal(err)
 	}
-	eventually(t, "the owner has lost both", func() bool { return len(second.volumes.Handles()) == 0 })
+	eventually(t, "the owner has lost both", func() bool { return clienttest.CountOpen(second) == 0 })
 	p := make([]byte, 12)
 	if err := through.ReadAt(ctx, p, 0); err != nil || string(p) != "writethrough" {
 		t.Errorf("read after the owner's death: %q, %v", p, err)
@@ -213,7 +191,7 @@ func TestFollowTheDead(t *testing.T) {
 // Beside another writer, a write whose answer was lost with its owner is not made again; one that
 // was never sent is.
 func TestWriteAtTheDead(t *testing.T) {
-	first, second := pair(t, Options{})
+	first, second := servertest.Pair(t)
 	ctx := t.Context()
 	follow := func(name string) *nbdfront.FailoverDevice {
 		create(t, first, name, "writethrough")
@@ -222,8 +200,7 @@ func TestWriteAtTheDead(t *testing.T) {
 		if err := other.WriteAt(ctx, []byte("other"), 0, false); err != nil {
 			t.Fatal(err)
 		}
-		o, _ := hosted(second, name)
-		return first.nbd.FollowerOf(o.ID)
+		return first.NBD().FollowerOf(clienttest.MediumID(t, second, name))
 	}
 	busy, idle := follow("busy"), follow("idle")
 	made, idleAt := 0, idle.At.Load()
@@ -232,13 +209,12 @@ func TestWriteAtTheDead(t *testing.T) {
 			return nil
 		}
 		for _, name := range []string{"busy", "idle"} {
-			o, _ := hosted(second, name)
-			takeOver(t, first, o)
+			clienttest.TakeOver(t, first, name)
 		}
-		if err := first.cat.EndSession(ctx, second.session().ID()); err != nil {
+		if err := first.Env().Catalog.EndSession(ctx, second.Env().Session().ID()); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the owner has lost both", func() bool { return len(second.volumes.Handles()) == 0 })
+		eventually(t, "the owner has lost both", func() bool { return clienttest.CountOpen(second) == 0 })
 		return atoll.ErrUnreachable
 	})
 	if err == nil || made != 1 || !busy.Lost.Load() {
@@ -250,29 +226,11 @@ func TestWriteAtTheDead(t *testing.T) {
 	}
 }
 
-// takeOver makes a server the owner of a volume as if the owner until now were dead.
-func takeOver(t *testing.T, by *Server, o *mediaset.Handle) {
-	t.Helper()
-	eventually(t, "the head is changed between two changes by its primary", func() bool {
-		h, err := by.cat.Head(t.Context(), o.ID)
-		if err == nil {
-			h.Process, h.Clean = atoll.UUID{}, false
-			_, err = by.cat.SwapHead(t.Context(), h)
-		}
-		if err != nil && !errors.Is(err, atoll.ErrConflict) {
-			t.Fatal(err)
-		}
-		return err == nil
-	})
-	if _, err := by.cat.Acquire(t.Context(), o.ID, by.session()); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // What does not follow keeps a medium where it is, and so does a server that is not there.
 func TestMoveRefused(t *testing.T) {
 	tiertest.Standard(t)
-	first, second := pair(t, Options{})
+	t.Parallel()
+	first, second := servertest.Pair(t)
 	c := client(t, first)
 	create(t, first, "disk1", "writeback")
 	move := func(to string, force bool) error {
@@ -281,22 +239,15 @@ func TestMoveRefused(t *testing.T) {
 	}
 	want(t, move("nowhere", false), atoll.ErrNotExist)
 	want(t, move("", false), atoll.ErrInvalid)
-	want(t, move(first.session().Process().Host, false), atoll.ErrInvalid) // both are there
-	rec, err := first.volumes.Find(t.Context(), "disk1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	o, err := first.volumes.Acquire(t.Context(), rec) // as a check does
-	if err != nil {
-		t.Fatal(err)
-	}
-	want(t, move(second.apiAddr, false), atoll.ErrBusy)
-	if err := move(second.apiAddr, true); err != nil {
+	want(t, move(first.Env().Session().Process().Host, false), atoll.ErrInvalid) // both are there
+	_, release := clienttest.Hold(t, first, "disk1")
+	want(t, move(second.APIAddr(), false), atoll.ErrBusy)
+	if err := move(second.APIAddr(), true); err != nil {
 		t.Errorf("forced: %v", err)
 	}
-	first.volumes.Put(o)
+	release()
 	v, err := c.Volumes.GetVolume(t.Context(), &atollv1.GetVolumeRequest{Name: "disk1"})
-	if err != nil || v.Server != second.apiAddr {
+	if err != nil || v.Server != second.APIAddr() {
 		t.Errorf("served by %v, %v", v, err)
 	}
 }

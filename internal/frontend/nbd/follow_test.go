@@ -1,4 +1,4 @@
-package server
+package nbd_test
 
 import (
 	"context"
@@ -7,22 +7,24 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // remoteFollower opens a volume at primary and returns its follower at gateway.
-func remoteFollower(t *testing.T, gateway, primary *Server, name string) *nbdfront.FailoverDevice {
+func remoteFollower(t *testing.T, gateway, primary *server.Server, name string) *nbdfront.FailoverDevice {
 	create(t, gateway, name, "writeback")
 	dialNBD(t, primary, name)
 	dialNBD(t, gateway, name)
-	o, _ := hosted(primary, name)
-	return gateway.nbd.FollowerOf(o.ID)
+	return gateway.NBD().FollowerOf(clienttest.MediumID(t, primary, name))
 }
 
 func TestFollowerRetries(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
-	first, second := pair(t, Options{})
+	first, second := servertest.Pair(t)
 	ctx := t.Context()
 	read := func(t *testing.T, f *nbdfront.FailoverDevice, want string) {
 		t.Helper()
@@ -33,7 +35,7 @@ func TestFollowerRetries(t *testing.T) {
 	}
 	cut := func(t *testing.T, f *nbdfront.FailoverDevice) {
 		at := f.At.Load()
-		second.volumes.Disconnect(f.Rec.Name)
+		second.Media().Disconnect(f.Rec.Name)
 		eventually(t, "the connection has ended", at.Gone)
 	}
 
@@ -50,7 +52,7 @@ func TestFollowerRetries(t *testing.T) {
 			if err := dialNBD(t, second, "lost").WriteAt(ctx, []byte("newer"), 0, true); err != nil {
 				t.Fatal(err)
 			}
-			moveTo(t, first, "lost", first)
+			clienttest.Move(t, first, "lost", first)
 			return atoll.ErrUnreachable
 		})
 		if err == nil || calls != 1 || !f.Lost.Load() {
@@ -67,7 +69,7 @@ func TestFollowerRetries(t *testing.T) {
 		err := f.Change(ctx, func(at *nbdfront.Target) error {
 			if !moved {
 				moved = true
-				moveTo(t, first, "late", first)
+				clienttest.Move(t, first, "late", first)
 			}
 			return at.Write(ctx, nil, []byte("late"), 0, false)
 		})
@@ -103,9 +105,9 @@ func TestFollowerRetries(t *testing.T) {
 		if err := dialNBD(t, second, "dropped").WriteAt(ctx, []byte("lost"), 0, false); err != nil {
 			t.Fatal(err)
 		}
-		o, _ := hosted(second, "dropped")
+		o, _ := clienttest.Handle(second, "dropped")
 		o.Medium.Doubt()
-		second.volumes.Drop(o)
+		second.Media().Drop(o)
 		<-o.Ended
 		if err := f.Flush(ctx); err == nil || !f.Lost.Load() {
 			t.Errorf("flush: %v; disconnected: %t", err, f.Lost.Load())

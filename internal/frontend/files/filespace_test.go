@@ -1,4 +1,4 @@
-package server
+package files_test
 
 import (
 	"errors"
@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/server/servertest"
 )
 
 // A mount shows at once what names of versions mean, and the room that the policy gives.
@@ -15,7 +16,7 @@ func TestMountFollowsMedium(t *testing.T) {
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
 		t.Skip("needs root and /dev/fuse")
 	}
-	b, ctx, dir := codedServer(t, 3).control, t.Context(), t.TempDir()
+	b, ctx, dir := servertest.Demo(t, 3).Control(), t.Context(), t.TempDir()
 	must := func(_ any, err error) {
 		t.Helper()
 		if err != nil {

@@ -1,4 +1,4 @@
-package server
+package files_test
 
 import (
 	"bytes"
@@ -15,6 +15,9 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -31,7 +34,7 @@ type scribe struct {
 
 func scribed(i int) []byte {
 	p := make([]byte, 8<<(i%14)) // in the index, and in pages
-	piece(p, i, 1)
+	clienttest.FillRandom(p, i, 1)
 	return p
 }
 
@@ -45,7 +48,7 @@ func startScribe(dir, prefix string) *scribe {
 				return
 			case <-time.After(5 * time.Millisecond):
 			}
-			if err := writeSynced(filepath.Join(dir, fmt.Sprint(prefix, i)), scribed(i)); err != nil {
+			if err := clienttest.WriteSynced(filepath.Join(dir, fmt.Sprint(prefix, i)), scribed(i)); err != nil {
 				w.failed = append(w.failed, err)
 			} else {
 				w.synced = append(w.synced, i)
@@ -76,19 +79,27 @@ func (w *scribe) verify(t *testing.T, dir string) {
 
 // A program on a mount notices neither that the policy changes nor that a node is lost.
 func TestFilePlacement(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	needFUSE(t)
 	t.Parallel()
 	dir := mountPoint(t)
-	s := healing(t)
+	s := servertest.Demo(t, 5, "--repair-after", "1s", "--evict-after", "1s")
 	defer mustStop(t, s)
-	b, ctx := s.control, t.Context()
-	eventually(t, "nodes up", func() bool { return b.ActiveNodes() == 5 })
+	b, ctx := s.Control(), t.Context()
+	eventually(t, "nodes up", func() bool {
+		active := 0
+		for _, n := range s.Env().Catalog.State().Nodes {
+			if n.State == catalog.NodeActive {
+				active++
+			}
+		}
+		return active == 5
+	})
 	makeFiles(t, s, "cold")
 	mountFiles(t, s, "cold", "", dir)
 	large := make([]byte, 16<<20)
-	piece(large, 0, 2)
-	if err := writeSynced(filepath.Join(dir, "large"), large); err != nil {
+	clienttest.FillRandom(large, 0, 2)
+	if err := clienttest.WriteSynced(filepath.Join(dir, "large"), large); err != nil {
 		t.Fatal(err)
 	}
 	w := startScribe(dir, "f")
@@ -110,7 +121,7 @@ func TestFilePlacement(t *testing.T) {
 		if _, err := b.SetRedundancy(ctx, &atollv1.SetRedundancyRequest{Name: "cold", Redundancy: to}); err != nil {
 			t.Fatal(err)
 		}
-		o, _ := hosted(s, "cold") // what is in open segments would have to wait
+		o, _ := clienttest.Handle(s, "cold") // what is in open segments would have to wait
 		if err := errors.Join(o.Medium.Roll(ctx, catalog.Hot), o.Volume.Checkpoint(ctx), o.Medium.Roll(ctx, catalog.Bulk)); err != nil {
 			t.Fatal(err)
 		}
@@ -123,14 +134,14 @@ func TestFilePlacement(t *testing.T) {
 		readLarge()
 	}
 	policy("ec=2+1", func(n int64) bool { return n >= int64(len(large)) })
-	lost := shardNodes(t, s)[0]
-	if _, err := b.Inject(ctx, lost, "kill", 0); err != nil {
+	lost := clienttest.ShardNodes(t, s)[0]
+	if _, err := client(t, s).Demo.Inject(ctx, &atollv1.InjectRequest{Node: uint32(lost), Fault: "kill"}); err != nil {
 		t.Fatal(err)
 	}
 	readLarge()
 	w.goesOn(t)
 	eventually(t, "replaced", func() bool {
-		n, moves := memberOf(s, lost)
+		n, moves := clienttest.MemberOf(s, lost)
 		return n == 0 && moves == 0
 	})
 	if _, err := b.SetNode(ctx, &atollv1.SetNodeRequest{Id: uint32(lost), State: "removed"}); err != nil {
@@ -141,9 +152,9 @@ func TestFilePlacement(t *testing.T) {
 		t.Errorf("%d writes failed, first %v", len(w.failed), w.failed[0])
 	}
 	unmountFiles(t, s, dir)
-	backup(t, client(t, s), "end", "cold")
+	clienttest.CreateVersion(t, client(t, s), "end", "cold")
 	w.verify(t, mountFiles(t, s, "cold@end", "", dir)) // which has nothing in memory
-	checkAll(t, s, "cold")
+	clienttest.CheckMedia(t, s, "cold")
 }
 
 // The owner of a file system loses it without a word while programs write on its mount and on
@@ -153,12 +164,11 @@ func TestMountsAfterTakeover(t *testing.T) {
 	needFUSE(t)
 	t.Parallel()
 	near, far := mountPoint(t), mountPoint(t)
-	first, second := pair(t, Options{})
+	first, second := servertest.Pair(t)
 	makeFiles(t, first, "photos")
 	mountFiles(t, second, "photos", "", near)
 	mountFiles(t, first, "photos", "", far)
-	o, ok := hosted(second, "photos")
-	if !ok {
+	if !clienttest.IsOpen(second, "photos") {
 		t.Fatal("the second server has not opened it")
 	}
 	writers := []*scribe{startScribe(near, "near"), startScribe(far, "far")}
@@ -168,33 +178,31 @@ func TestMountsAfterTakeover(t *testing.T) {
 	}
 	defer knock(t, near)()
 	defer knock(t, far)()
-	takeOver(t, first, o)
-	if err := first.cat.EndSession(t.Context(), second.session().ID()); err != nil {
+	clienttest.TakeOver(t, first, "photos")
+	if err := first.Env().Catalog.EndSession(t.Context(), second.Env().Session().ID()); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "served by the first", func() bool {
-		_, here := hosted(first, "photos")
-		_, there := hosted(second, "photos")
-		return here && !there
+		return clienttest.IsOpen(first, "photos") && !clienttest.IsOpen(second, "photos")
 	})
 	for _, w := range writers {
 		w.goesOn(t)
 	}
 	writers[0].verify(t, far)
 	writers[1].verify(t, near)
-	checkAll(t, first, "photos")
+	clienttest.CheckMedia(t, first, "photos")
 }
 
 // Versions that a schedule has made and directories are mounted by themselves; and the file
 // system is checked when the server has stopped.
 func TestMountsOfVersionsAndDirectories(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	needFUSE(t)
 	t.Parallel()
 	whole, part, old, oldPart := mountPoint(t), mountPoint(t), mountPoint(t), mountPoint(t)
 	cfg := testConfig(t, testDir(t))
-	s := start(t, cfg, Options{})
-	b, ctx := s.control, t.Context()
+	s := start(t, cfg, server.Options{})
+	b, ctx := s.Control(), t.Context()
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -207,7 +215,7 @@ func TestMountsOfVersionsAndDirectories(t *testing.T) {
 	mountFiles(t, s, "photos", "/2024", part)
 	must(os.WriteFile(part+"/f", []byte("monday"), 0o644)) // and not synced
 	must(os.WriteFile(whole+"/pages", bytes.Repeat([]byte{7}, 64<<10), 0o644))
-	eventually(t, "leading", s.leads)
+	eventually(t, "leading", func() bool { return s.Env().Catalog.State().Leaders["controller"] == s.Env().Session().ID() })
 	_, err := b.SetSchedule(ctx, &atollv1.SetScheduleRequest{Name: "photos", Schedule: "yearly=5"})
 	must(err)
 	var version string
@@ -235,7 +243,7 @@ func TestMountsOfVersionsAndDirectories(t *testing.T) {
 	}
 	for path, kind := range map[string]error{"none": atoll.ErrNotExist, "2024/f": atoll.ErrInvalid} {
 		_, err := b.MountFiles(ctx, &atollv1.MountRequest{Name: "photos", Path: path, Dir: mountPoint(t)})
-		want(t, err, kind)
+		clienttest.WantError(t, err, kind)
 	}
 	_, err = b.RestoreVersion(ctx, &atollv1.RestoreVersionRequest{Name: version})
 	must(err)
@@ -245,7 +253,7 @@ func TestMountsOfVersionsAndDirectories(t *testing.T) {
 	mustStop(t, s)
 
 	check := func() (out *atollv1.CheckVolumeResponse) {
-		must(CheckOffline(ctx, cfg, Options{Log: testLog(t), Version: "test"}, []string{"photos"}, true, func(_ string, r *atollv1.CheckVolumeResponse, err error) {
+		must(server.CheckOffline(ctx, cfg, server.Options{Log: clienttest.Log(t), Version: "test"}, []string{"photos"}, true, func(_ string, r *atollv1.CheckVolumeResponse, err error) {
 			must(err)
 			out = r
 		}))
@@ -255,7 +263,7 @@ func TestMountsOfVersionsAndDirectories(t *testing.T) {
 		t.Errorf("check: %v", r)
 	}
 	for _, disk := range []string{"1", "2", "3"} {
-		hurt(t, filepath.Join(cfg.Data, "disks", disk))
+		clienttest.DamageDisk(t, filepath.Join(cfg.Data, "disks", disk))
 	}
 	if r := check(); len(r.GetProblems()) == 0 {
 		t.Errorf("check after damage to all copies: %v", r)

@@ -1,4 +1,4 @@
-package server
+package nbd_test
 
 import (
 	"bytes"
@@ -8,24 +8,16 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 )
-
-// dialNBD opens a volume at a server's gateway.
-func dialNBD(t *testing.T, s *Server, name string, contexts ...string) *nbd.Client {
-	t.Helper()
-	c, err := nbd.Dial(t.Context(), nbd.Address{Network: "unix", Addr: s.nbdSocket(), Export: name}.String(), nbd.DialOptions{Contexts: contexts})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = c.Close() })
-	return c
-}
 
 // A volume is used at both gateways at once, whichever opened it. When its owner stops,
 // clients of the other go on.
 func TestRelayNBD(t *testing.T) {
-	first := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), Options{})
-	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})
+	first := servertest.New(t, "--disk", clienttest.Dir(t))
+	second := servertest.Join(t, first)
 	ctx := t.Context()
 	create(t, second, "disk1", "writeback")
 	near := dialNBD(t, second, "disk1")
@@ -33,10 +25,10 @@ func TestRelayNBD(t *testing.T) {
 	if err := near.WriteAt(ctx, data, 4096, false); err != nil {
 		t.Fatal(err)
 	}
-	backup(t, client(t, first), "one", "disk1")
+	clienttest.CreateVersion(t, client(t, first), "one", "disk1")
 	since := nbd.SinceContext("one")
 	far := dialNBD(t, first, "disk1", since)
-	if _, ok := hosted(first, "disk1"); ok {
+	if clienttest.IsOpen(first, "disk1") {
 		t.Fatal("the first server has opened a volume of the second")
 	}
 	got := make([]byte, len(data))
@@ -61,7 +53,7 @@ func TestRelayNBD(t *testing.T) {
 		t.Errorf("features %+v, at the other gateway %+v", f, g)
 	}
 	want(t, far.WriteAt(ctx, got, far.Size(), false), atoll.ErrNoSpace)
-	_, err = nbd.Dial(ctx, nbd.Address{Network: "unix", Addr: first.nbdSocket(), Export: "disk1@@import"}.String(), nbd.DialOptions{})
+	_, err = nbd.Dial(ctx, nbd.Address{Network: "unix", Addr: clienttest.NBDSocket(first), Export: "disk1@@import"}.String(), nbd.DialOptions{})
 	want(t, err, atoll.ErrNotExist)
 	if err != nil && !strings.Contains(err.Error(), `import to volume`) && !strings.Contains(err.Error(), `volume "disk1"`) {
 		t.Errorf("the owner's words were lost: %v", err)
@@ -70,11 +62,11 @@ func TestRelayNBD(t *testing.T) {
 	if err := far.Flush(ctx); err != nil {
 		t.Fatal(err)
 	}
-	old := second.session()
-	if err := first.cat.EndSession(ctx, old.ID()); err != nil {
+	old := second.Env().Session()
+	if err := first.Env().Catalog.EndSession(ctx, old.ID()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the owner announces itself anew", func() bool { return second.session() != old })
+	eventually(t, "the owner announces itself anew", func() bool { return second.Env().Session() != old })
 	if err := far.ReadAt(ctx, got[:7], 64<<10); err != nil || string(got[:7]) != "changed" {
 		t.Errorf("read when the owner has another session: %q, %v", got[:7], err)
 	}
@@ -87,13 +79,13 @@ func TestRelayNBD(t *testing.T) {
 // Clients who come to all gateways at once, for a volume that nobody has open, are all
 // served, by one owner.
 func TestRelayRace(t *testing.T) {
-	first := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), Options{})
-	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})
+	first := servertest.New(t, "--disk", clienttest.Dir(t))
+	second := servertest.Join(t, first)
 	create(t, first, "disk1", "writeback")
 	var wg sync.WaitGroup
-	for _, s := range []*Server{first, second, first, second} {
+	for _, s := range []*server.Server{first, second, first, second} {
 		wg.Go(func() {
-			c, err := nbd.Dial(t.Context(), nbd.Address{Network: "unix", Addr: s.nbdSocket(), Export: "disk1"}.String(), nbd.DialOptions{})
+			c, err := nbd.Dial(t.Context(), nbd.Address{Network: "unix", Addr: clienttest.NBDSocket(s), Export: "disk1"}.String(), nbd.DialOptions{})
 			if err != nil {
 				t.Error(err)
 				return

@@ -1,4 +1,4 @@
-package server
+package mimei_test
 
 import (
 	"context"
@@ -14,6 +14,8 @@ import (
 	gateway "github.com/atollstore/atoll/internal/gateway/mimei"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/medium/fs"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/mimei"
 )
 
@@ -93,9 +95,9 @@ func (c *caller) survives(want bool, id string, hours int) {
 
 // Mac files stay as long as anybody may count on them.
 func TestMiMeiKeepsFiles(t *testing.T) {
-	s := start(t, testConfig(t, testDir(t)), Options{})
+	s := servertest.New(t)
 	defer mustStop(t, s)
-	b := mimeiCluster{mimeifront.NewBackend(s.env), s}
+	b := mimeiCluster{mimeifront.NewBackend(s.Env()), s}
 	t.Run("that come while versions change", func(t *testing.T) { uploadsMeanwhile(t, b) })
 	t.Run("for a day after they were wanted", func(t *testing.T) { filesHaveGrace(t, b) })
 	t.Run("of media in the trash", func(t *testing.T) { filesOfTrash(t, b) })
@@ -220,7 +222,7 @@ func filesOfTrash(t *testing.T, b mimeiCluster) {
 	now := c.upload(mid, "of cur")
 	c.do("MMSetRight", c.sid, mid, member, 5)
 	refs := c.do("MMGetRefs", c.sid, mid)
-	first, err := b.s.cat.MediumByName(t.Context(), "mimei/"+mid)
+	first, err := b.s.Env().Catalog.MediumByName(t.Context(), "mimei/"+mid)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -236,13 +238,13 @@ func filesOfTrash(t *testing.T, b mimeiCluster) {
 	other := c.upload(mid, "of the second")
 	c.do("MMDelete", c.sid, mid)
 
-	if _, err := b.s.control.RestoreTrash(t.Context(), &atollv1.RestoreTrashRequest{Id: first.ID.String()}); err != nil {
+	if _, err := b.s.Control().RestoreTrash(t.Context(), &atollv1.RestoreTrashRequest{Id: first.ID.String()}); err != nil {
 		t.Fatal(err)
 	}
 	is(t, refs)(c.try("MMGetRefs", c.sid, mid))
 	is(t, uint64(5))(c.try("MMGetRight", c.sid, mid, member))
 	c.survives(true, other, 0)
-	if _, err := b.s.control.PurgeTrash(t.Context(), &atollv1.PurgeTrashRequest{All: true}); err != nil {
+	if _, err := b.s.Control().PurgeTrash(t.Context(), &atollv1.PurgeTrashRequest{All: true}); err != nil {
 		t.Fatal(err)
 	}
 	c.survives(false, other, 0)
@@ -271,5 +273,5 @@ func filesAreVerified(t *testing.T, b mimeiCluster) {
 // mimeiCluster is the backend of MiMei at a server.
 type mimeiCluster struct {
 	gateway.Backend
-	s *Server
+	s *server.Server
 }

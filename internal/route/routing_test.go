@@ -1,4 +1,4 @@
-package server
+package route_test
 
 import (
 	"crypto/tls"
@@ -20,18 +20,22 @@ import (
 	"github.com/atollstore/atoll/internal/gateway/mimei"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
 	"github.com/atollstore/atoll/internal/maintenance"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/service"
+	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // routing is a cluster of two servers, of which the second has private metrics.
-type routing struct{ first, second *Server }
+type routing struct{ first, second *server.Server }
 
 func TestRouting(t *testing.T) {
+	tiertest.Extended(t)
 	t.Parallel()
 	var r routing
-	r.first = start(t, testConfig(t, testDir(t), "--disk", testDir(t), "--redis", "127.0.0.1:0"), Options{})
-	r.second = start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", r.first.cfg.Listen, "--token", token(t, r.first, 0),
-		"--redis", "127.0.0.1:0", "--private-metrics"), Options{})
+	r.first = servertest.New(t, "--disk", testDir(t), "--redis", "127.0.0.1:0")
+	r.second = servertest.Join(t, r.first, "--redis", "127.0.0.1:0", "--private-metrics")
 	t.Run("authorizer", r.authorizer)
 	t.Run("files after a handover", r.filesAfterHandover)
 	t.Run("without memory", r.withoutMemory)
@@ -43,11 +47,11 @@ func TestRouting(t *testing.T) {
 
 // authorizer covers what gateways with rules of their own get from the authorizer.
 func (r routing) authorizer(t *testing.T) {
-	ctx, ok, root := t.Context(), succeeds(t), r.first.control
+	ctx, ok, root := t.Context(), succeeds(t), r.first.Control()
 	ok(root.MakeDirectory(ctx, &atollv1.MakeDirectoryRequest{Path: "alice", Owner: "bob"}))
 	ok(root.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "alice/his", Kind: "db", Owner: "bob", Properties: map[string]string{"k": "v"}}))
 
-	alice := r.first.env.Control.As(auth.Principal{Name: "alice"})
+	alice := r.first.Env().Control.As(auth.Principal{Name: "alice"})
 	ok(alice.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "alice/db3", Kind: "db"}))
 	for _, q := range []*atollv1.CreateVolumeRequest{
 		{Name: "alice/db16", Kind: "db"}, {Name: "alice/db4", Kind: "fs"}, {Name: "alice/db4", Kind: "db", Owner: "bob"},
@@ -61,7 +65,7 @@ func (r routing) authorizer(t *testing.T) {
 	want(t, errorOf(alice.ListChildren(ctx, &atollv1.ListChildrenRequest{Name: "alice/his"})), atoll.ErrDenied)
 	want(t, errorOf(alice.Volumes(ctx, "", 1)), atoll.ErrDenied)
 
-	b := mimeifront.NewBackend(r.first.env)
+	b := mimeifront.NewBackend(r.first.Env())
 	ok(nil, b.Create(ctx, mimei.Medium{Name: "mimei/m", Kind: mimei.KindDB, Owner: "bob"}))
 	ok(b.Backup(ctx, "mimei/m", "", nil))
 	for _, name := range []string{"elsewhere", "mimei2/m"} {
@@ -79,21 +83,15 @@ func (r routing) authorizer(t *testing.T) {
 // filesAfterHandover checks that a request that was forwarded to the former primary reaches the new one.
 func (r routing) filesAfterHandover(t *testing.T) {
 	ctx, ok := t.Context(), succeeds(t)
-	ok(r.first.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
-	ok(r.first.control.Volume(ctx, "photos", true))
+	ok(r.first.Control().CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
+	ok(r.first.Control().Volume(ctx, "photos", true))
 	moveTo(t, r.first, "photos", r.second)
 	resp, err := client(t, r.first).Do(api.Forwarding(ctx), http.MethodPut, files.Address("photos", "a"), nil, strings.NewReader("late"), 4)
 	ok(resp, err)
 	ok(nil, resp.Body.Close())
-	if text := get(t, r.second, files.Address("photos", "a")); text != "late" || r.first.volumes.Owns(r.id(t, "photos")) {
+	if text := clienttest.Get(t, r.second, files.Address("photos", "a")); text != "late" || isOpen(r.first, "photos") {
 		t.Errorf("the file has %q, or the file system has come back", text)
 	}
-}
-
-func (r routing) id(t *testing.T, name string) atoll.MediumID {
-	rec, err := r.first.cat.MediumByName(t.Context(), name)
-	succeeds(t)(rec, err)
-	return rec.ID
 }
 
 // withoutMemory checks that a server that admits nothing new still takes over media, and serves what
@@ -103,36 +101,36 @@ func (r routing) withoutMemory(t *testing.T) {
 	for _, name := range []string{"closed", "moved", "orphan"} {
 		create(t, r.first, name, "writethrough")
 	}
-	ok(r.first.control.Volume(ctx, "moved", true))
-	ok(r.second.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "db0", Kind: "db"}))
-	ok(r.second.control.Volume(ctx, "db0", true))
-	dead, err := r.first.cat.OpenSession(ctx, catalog.Process{Host: "dead"})
+	ok(r.first.Control().Volume(ctx, "moved", true))
+	ok(r.second.Control().CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "db0", Kind: "db"}))
+	ok(r.second.Control().Volume(ctx, "db0", true))
+	dead, err := r.first.Env().Catalog.OpenSession(ctx, catalog.Process{Host: "dead"})
 	ok(dead, err)
-	ok(r.first.cat.Acquire(ctx, r.id(t, "orphan"), dead))
+	ok(r.first.Env().Catalog.Acquire(ctx, clienttest.MediumID(t, r.first, "orphan"), dead))
 	ok(nil, dead.Close(ctx))
 
-	r.second.memory.InjectExhaustion(true)
-	defer r.second.memory.InjectExhaustion(false)
-	want(t, errorOf(r.second.control.Volume(ctx, "closed", true)), atoll.ErrUnavailable)
-	ok(r.second.control.Volume(ctx, "orphan", true))
+	r.second.Env().Memory.InjectExhaustion(true)
+	defer r.second.Env().Memory.InjectExhaustion(false)
+	want(t, errorOf(r.second.Control().Volume(ctx, "closed", true)), atoll.ErrUnavailable)
+	ok(r.second.Control().Volume(ctx, "orphan", true))
 	moveTo(t, r.first, "moved", r.second)
 
-	if c, err := nbd.Dial(ctx, nbd.Address{Network: "unix", Addr: r.second.nbdSocket(), Export: "moved"}.String(), nbd.DialOptions{}); err == nil {
+	if c, err := nbd.Dial(ctx, nbd.Address{Network: "unix", Addr: clienttest.NBDSocket(r.second), Export: "moved"}.String(), nbd.DialOptions{}); err == nil {
 		t.Error("a new NBD client was admitted", c.Close())
 	}
-	if line, _ := dialRedis(t, r.second).r.ReadString('\n'); !strings.HasPrefix(line, "-OOM") {
+	if line, _ := dialRedis(t, r.second).Reader.ReadString('\n'); !strings.HasPrefix(line, "-OOM") {
 		t.Errorf("a new Redis client got %q", line)
 	}
 	ok(nil, dialNBD(t, r.first, "moved").WriteAt(ctx, []byte("x"), 0, true))
-	dialRedis(t, r.first).want("+OK", "SET k v")
+	dialRedis(t, r.first).Want("+OK", "SET k v")
 }
 
 func (r routing) privateMetrics(t *testing.T) {
-	for s, private := range map[*Server]bool{r.first: false, r.second: true} {
-		name := "shown-" + s.session().ID().String()
+	for s, private := range map[*server.Server]bool{r.first: false, r.second: true} {
+		name := "shown-" + s.Env().Session().ID().String()
 		create(t, s, name, "writethrough")
 		dev := open(t, s, name)
-		defer s.volumes.Release(dev)
+		defer clienttest.Release(s, dev)
 		q, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.APIAddr()+"/metrics", nil)
 		resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(q)
 		succeeds(t)(resp, err)
@@ -141,7 +139,7 @@ func (r routing) privateMetrics(t *testing.T) {
 		if strings.Contains(string(text), name) == private || !strings.Contains(string(text), "atoll_media_open") {
 			t.Errorf("private %v: without a login the metrics are:\n%s", private, text)
 		}
-		if !strings.Contains(get(t, s, "/metrics"), name) {
+		if !strings.Contains(clienttest.Get(t, s, "/metrics"), name) {
 			t.Errorf("private %v: root does not see the volume", private)
 		}
 	}
@@ -158,10 +156,10 @@ func (r routing) wordsForKinds(t *testing.T) {
 		t.Errorf("a file system that does not exist: %v", err)
 	}
 	ok(c.Versions.CloneVersion(ctx, &atollv1.CloneVersionRequest{Source: "notes", Name: "copy"}))
-	task, err := r.first.control.Flatten(ctx, &atollv1.FlattenRequest{Name: "copy"})
+	task, err := r.first.Control().Flatten(ctx, &atollv1.FlattenRequest{Name: "copy"})
 	ok(task, err)
 	eventually(t, "flattened", func() bool {
-		task, err = r.first.control.GetTask(ctx, &atollv1.GetTaskRequest{Id: task.Id})
+		task, err = r.first.Control().GetTask(ctx, &atollv1.GetTaskRequest{Id: task.Id})
 		return err != nil || task.Ended != nil
 	})
 	if err != nil || task.State != service.TaskDone || task.Done != task.Total || task.Total < 1<<20 || task.Total > 1<<30 {
@@ -170,7 +168,7 @@ func (r routing) wordsForKinds(t *testing.T) {
 	moveTo(t, r.first, "notes", r.second)
 	var texts []string
 	eventually(t, "two events", func() bool {
-		events, _, err := r.first.cat.Events(ctx, "")
+		events, _, err := r.first.Env().Catalog.Events(ctx, "")
 		texts = nil
 		for _, e := range events {
 			if e.Kind == "call" && e.Object == "notes" {
@@ -187,7 +185,7 @@ func (r routing) wordsForKinds(t *testing.T) {
 // frozenServer checks that calls to a server that answers nothing end with its lease.
 func (r routing) frozenServer(t *testing.T) {
 	ctx, ok := t.Context(), succeeds(t)
-	l, err := tls.Listen("tcp", "127.0.0.1:0", r.second.home.Identity.ServerTLS())
+	l, err := tls.Listen("tcp", "127.0.0.1:0", r.second.Env().Identity.ServerTLS())
 	ok(l, err)
 	asked := make(chan string, 100)
 	frozen := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) {
@@ -196,18 +194,18 @@ func (r routing) frozenServer(t *testing.T) {
 	})}
 	go frozen.Serve(l)
 	defer frozen.Close()
-	sess, err := r.first.cat.OpenSession(ctx, catalog.Process{Host: "frozen", API: l.Addr().String(), Wire: "frozen", Duty: catalog.Duty{Work: 1 << 20}})
+	sess, err := r.first.Env().Catalog.OpenSession(ctx, catalog.Process{Host: "frozen", API: l.Addr().String(), Wire: "frozen", Duty: catalog.Duty{Work: 1 << 20}})
 	ok(sess, err)
 	defer sess.Close(ctx)
-	eventually(t, "it is known", func() bool { return r.second.cat.State().Processes[sess.ID()].API != "" })
+	eventually(t, "it is known", func() bool { return r.second.Env().Catalog.State().Processes[sess.ID()].API != "" })
 
 	errs := make(chan error, 2)
 	go func() {
-		errs <- errorOf(r.second.control.GetTask(ctx, &atollv1.GetTaskRequest{Id: sess.ID().String()[:8] + "-1"}))
+		errs <- errorOf(r.second.Control().GetTask(ctx, &atollv1.GetTaskRequest{Id: sess.ID().String()[:8] + "-1"}))
 	}()
 	go func() {
 		var err error
-		for h, i := maintenance.NewShedder(r.second.worker), 0; i < maintenance.ShedAfter; i++ {
+		for h, i := maintenance.NewShedder(r.second.Worker()), 0; i < maintenance.ShedAfter; i++ {
 			err = h.Look(ctx, time.Now())
 		}
 		errs <- err

@@ -1,4 +1,4 @@
-package server
+package files_test
 
 import (
 	"fmt"
@@ -6,7 +6,10 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -17,10 +20,10 @@ func TestMountFromAnotherServer(t *testing.T) {
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
 		t.Skip("needs root and /dev/fuse")
 	}
-	first := start(t, testConfig(t, testDir(t)), Options{})
-	join := []string{"--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0)}
-	second := start(t, testConfig(t, testDir(t), join...), Options{})
-	b := [2]*control{second.control, first.control} // the second has it open
+	first := servertest.New(t)
+	join := []string{"--roles", "gateway", "--join", first.APIAddr(), "--token", clienttest.Token(t, first, 0)}
+	second := servertest.New(t, join...)
+	b := [2]api.Backend{second.Control(), first.Control()} // the second has it open
 	if _, err := b[1].CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}); err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package server
+package route_test
 
 import (
 	"fmt"
@@ -9,6 +9,8 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
 )
 
 // listings checks that every server lists the figures of a medium that is open, idle, or was left without any.
@@ -24,11 +26,11 @@ func (r routing) listings(t *testing.T) {
 				all = append(all, fmt.Sprint(*mapped, *versions, server != ""))
 			}
 		}
-		for _, s := range []*Server{r.first, r.second} {
-			media, err := s.control.Media(ctx, "all", "listed/", 1)
+		for _, s := range []*server.Server{r.first, r.second} {
+			media, err := s.Control().Media(ctx, "all", "listed/", 1)
 			ok(media, err)
 			show(media[0].MappedBytes, media[0].Versions, media[0].Server)
-			dir, err := s.control.ListDirectory(ctx, &atollv1.ListDirectoryRequest{Path: "listed", Usage: true})
+			dir, err := s.Control().ListDirectory(ctx, &atollv1.ListDirectoryRequest{Path: "listed", Usage: true})
 			ok(dir, err)
 			show(dir.Entries[0].MappedBytes, dir.Entries[0].Versions, dir.Entries[0].Server)
 		}
@@ -41,22 +43,22 @@ func (r routing) listings(t *testing.T) {
 	create(t, r.first, name, "writeback")
 	listed("0 0 false")
 	dev := open(t, r.first, name)
-	fill(t, dev, 8, true)
+	clienttest.Fill(t, dev, 8, true)
 	backup(t, c, "v1", name)
 	listed(fmt.Sprint(size/2, 1, true))
-	fill(t, dev, 16, false) // only closing writes these out
-	r.first.volumes.Release(dev)
-	id := r.id(t, name)
-	eventually(t, "closed", func() bool { return r.first.volumes.CloseID(ctx, id) })
+	clienttest.Fill(t, dev, 16, false) // only closing writes these out
+	clienttest.Release(r.first, dev)
+	id := clienttest.MediumID(t, r.first, name)
+	eventually(t, "closed", func() bool { return clienttest.CloseUnused(t, r.first, id) })
 	listed(fmt.Sprint(size, 1, false))
 
-	crashed, err := r.first.cat.OpenSession(ctx, catalog.Process{Host: "crashed"})
+	crashed, err := r.first.Env().Catalog.OpenSession(ctx, catalog.Process{Host: "crashed"})
 	ok(crashed, err)
-	ok(r.first.cat.Acquire(ctx, id, crashed))
+	ok(r.first.Env().Catalog.Acquire(ctx, id, crashed))
 	ok(nil, crashed.Close(ctx))
 	listed("unknown")
 	count := &atollv1.CountMediaRequest{Names: []string{name, "listed/none"}}
-	if got, err := r.second.control.CountMedia(api.WithCaller(ctx, api.Caller{Name: "alice"}), count); err != nil || len(got.Volumes) > 0 {
+	if got, err := r.second.Control().CountMedia(api.WithCaller(ctx, api.Caller{Name: "alice"}), count); err != nil || len(got.Volumes) > 0 {
 		t.Errorf("another user has counted %v, %v", got, err)
 	}
 	listed("unknown")
@@ -64,7 +66,7 @@ func (r routing) listings(t *testing.T) {
 		got, err := client(t, r.second).Volumes.CountMedia(ctx, count)
 		return err == nil && len(got.Volumes) == 1 && got.Volumes[0].GetMappedBytes() == size
 	})
-	eventually(t, "closed", func() bool { return r.second.volumes.CloseID(ctx, id) })
+	eventually(t, "closed", func() bool { return clienttest.CloseUnused(t, r.second, id) })
 	listed(fmt.Sprint(size, 1, false))
-	want(t, errorOf(r.first.control.CountMedia(ctx, &atollv1.CountMediaRequest{Names: make([]string, 1001)})), atoll.ErrTooLarge)
+	want(t, errorOf(r.first.Control().CountMedia(ctx, &atollv1.CountMediaRequest{Names: make([]string, 1001)})), atoll.ErrTooLarge)
 }

@@ -1,4 +1,4 @@
-package server
+package files_test
 
 import (
 	"context"
@@ -15,63 +15,66 @@ import (
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 const davLock = `<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><locktype><write/></locktype></lockinfo>`
 
 // openShare creates alice's file system hers/dav and opens it at the primary.
-func (a *apart) openShare(t *testing.T) *mediaset.EngineHandle {
+func (a *cluster) openShare(t *testing.T) (release func()) {
 	ok := succeeds(t)
 	ok(a.root.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: "hers/dav", Kind: "fs", Owner: "alice"}))
-	stay, err := a.primary.volumes.Visit(t.Context(), catalog.KindFS, "hers/dav")
-	ok(stay, err)
-	return stay
+	_, release = clienttest.OpenEngine(t, a.primary, catalog.KindFS, "hers/dav")
+	return release
 }
 
-// webDAV has alice use her file system through the server that is not its primary.
-func (a *apart) webDAV(t *testing.T) {
-	stay, ok := a.openShare(t), succeeds(t)
+// Alice uses her file system through the server that is not its primary.
+func TestWebDAV(t *testing.T) {
+	tiertest.Standard(t)
+	t.Parallel()
+	a := startCluster(t)
+	release, ok := a.openShare(t), succeeds(t)
+	id := clienttest.MediumID(t, a.primary, "hers/dav")
 	t.Run("challenge", a.davChallenge)
 	t.Run("litmus", a.litmus)
 	t.Run("cadaver", a.cadaver)
 	t.Run("rights and versions", a.davRights)
-	if a.gateway.volumes.Has(stay.Rec.ID) {
+	if clienttest.Has(a.gateway, id) {
 		t.Error("the gateway has become the primary")
 	}
 
 	// An administrator's lock is the same at both servers.
 	token := regexp.MustCompile(`opaquelocktoken:[-0-9a-f]+`).FindString(a.expect(t, 201, "carol", "LOCK", "/fs/hers/dav/carols", davLock))
-	direct := &apart{gateway: a.primary}
+	direct := &cluster{gateway: a.primary}
 	direct.expect(t, 423, "alice", "DELETE", "/fs/hers/dav/carols", "")
 	direct.expect(t, 204, "carol", "DELETE", "/fs/hers/dav/carols", "", "If", "(<"+token+">)")
 
 	// A lock keeps the file system from closing when idle, and ends if it has to close.
 	a.expect(t, 201, "alice", "LOCK", "/fs/hers/dav/locked", davLock)
-	stay.Leave()
-	if a.primary.volumes.CloseID(t.Context(), stay.Rec.ID) {
+	release()
+	if clienttest.CloseUnused(t, a.primary, id) {
 		t.Error("a file system with a lock was closed")
 	}
 	a.expect(t, 423, "alice", "PUT", "/fs/hers/dav/locked", "")
 	ok(a.root.RestoreVersion(t.Context(), &atollv1.RestoreVersionRequest{Name: "hers/dav@v1"}))
 	eventually(t, "the lock ends with the restore", func() bool {
-		status, _ := a.send(t, "alice", "PUT", "/fs/hers/dav/locked", "")
+		status, _ := clienttest.Send(t, a.gateway, "alice", "PUT", "/fs/hers/dav/locked", "")
 		return status == 201
 	})
-	eventually(t, "the file system closes", func() bool { return a.primary.volumes.CloseID(t.Context(), stay.Rec.ID) })
+	eventually(t, "the file system closes", func() bool { return clienttest.CloseUnused(t, a.primary, id) })
 }
 
-func (a *apart) expect(t *testing.T, want int, user, method, path, body string, headers ...string) string {
+func (a *cluster) expect(t *testing.T, want int, user, method, path, body string, headers ...string) string {
 	t.Helper()
-	status, text := a.send(t, user, method, path, body, headers...)
+	status, text := clienttest.Send(t, a.gateway, user, method, path, body, headers...)
 	if status != want {
 		t.Errorf("%s: %s %s: %d, want %d: %s", user, method, path, status, want, text)
 	}
 	return text
 }
 
-func (a *apart) davChallenge(t *testing.T) {
+func (a *cluster) davChallenge(t *testing.T) {
 	const basic = `Basic realm="Atoll", charset="UTF-8"`
 	for _, c := range []struct {
 		method, path, header, value string
@@ -96,7 +99,7 @@ func (a *apart) davChallenge(t *testing.T) {
 	}
 }
 
-func (a *apart) davRights(t *testing.T) {
+func (a *cluster) davRights(t *testing.T) {
 	for path, member := range map[string]string{"/": "/fs/", "/fs": "/fs/hers/", "/fs/hers": "/fs/hers/dav/"} {
 		a.expect(t, 200, "alice", "OPTIONS", path, "")
 		if text := a.expect(t, 207, "alice", "PROPFIND", path, "", "Depth", "1"); !strings.Contains(text, ">"+member+"<") {
@@ -149,7 +152,7 @@ func runDAVClient(t *testing.T, dir, input, program string, args ...string) stri
 	return string(out)
 }
 
-func (a *apart) litmus(t *testing.T) {
+func (a *cluster) litmus(t *testing.T) {
 	spellings := []string{"/fs/hers/dav/"}
 	if tiertest.FullSize() {
 		spellings = append(spellings, "/fs/hers/dav:/")
@@ -167,7 +170,7 @@ func (a *apart) litmus(t *testing.T) {
 	}
 }
 
-func (a *apart) cadaver(t *testing.T) {
+func (a *cluster) cadaver(t *testing.T) {
 	dir, ok := t.TempDir(), succeeds(t)
 	ok(nil, os.WriteFile(filepath.Join(dir, ".netrc"), []byte("machine 127.0.0.1 login alice password a\n"), 0o600))
 	ok(nil, os.WriteFile(filepath.Join(dir, "up"), []byte("by cadaver"), 0o600))
@@ -186,8 +189,8 @@ func (a *apart) cadaver(t *testing.T) {
 func TestRclone(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
-	a := startApart(t)
-	defer a.openShare(t).Leave()
+	a := startCluster(t)
+	defer a.openShare(t)()
 	for vendor, path := range map[string]string{"owncloud": "/fs/hers/dav/", "other": "/fs/hers/dav:/"} {
 		dir, ok := t.TempDir(), succeeds(t)
 		password := strings.TrimSpace(runDAVClient(t, dir, "", "rclone", "obscure", "a"))

@@ -1,15 +1,16 @@
-package server
+package mimei_test
 
 import (
 	"bytes"
 	"errors"
 	"fmt"
-	"reflect"
 	"testing"
 	"time"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/tiertest"
 	"github.com/atollstore/atoll/mimei"
 )
@@ -17,9 +18,10 @@ import (
 // Sessions and handles of MiMei are good on every server, and when the server that
 // has them ends, another takes its place with all that was acknowledged.
 func TestMiMeiOnEveryServer(t *testing.T) {
-	first, second := startTwo(t)
+	first := servertest.New(t)
+	second := servertest.Join(t, first)
 	defer mustStop(t, first)
-	far, near := dialMiMei(t, second), dialMiMei(t, first)
+	far, near := clienttest.DialMiMei(t, second), clienttest.DialMiMei(t, first)
 	sid := loginMiMei(t, far) // so the second has the sessions
 	loginMiMei(t, near)
 	mid, err := near.MMCreate(sid, "", "", "x", mimei.Database, 0)
@@ -33,8 +35,8 @@ func TestMiMeiOnEveryServer(t *testing.T) {
 	if err := far.Set(db, "k", "v"); err != nil {
 		t.Fatal(err)
 	}
-	rec, err := first.cat.MediumByName(t.Context(), "mimei/"+mid)
-	if err != nil || !second.volumes.Has(rec.ID) || first.volumes.Has(rec.ID) {
+	rec, err := first.Env().Catalog.MediumByName(t.Context(), "mimei/"+mid)
+	if err != nil || !clienttest.Has(second, rec.ID) || clienttest.Has(first, rec.ID) {
 		t.Errorf("the database is not where the sessions are: %v", err)
 	}
 	mustStop(t, second)
@@ -47,64 +49,21 @@ func TestMiMeiOnEveryServer(t *testing.T) {
 	}
 }
 
-// startTwo starts a server and one that has no data, which the test stops.
-func startTwo(t *testing.T) (first, second *Server) {
-	t.Helper()
-	first = start(t, testConfig(t, testDir(t)), Options{})
-	return first, start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})
-}
-
-func dialMiMei(t *testing.T, s *Server) *mimei.Client {
-	t.Helper()
-	c, err := mimei.Dial("unix:"+s.Socket(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = c.Close() })
-	return c
-}
-
-func loginMiMei(t *testing.T, c *mimei.Client) string {
-	t.Helper()
-	passport, err := mimei.As[string](c.GetVarByContext("", "context_ppt"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	me, err := c.Login(passport)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return me.Sid
-}
-
-// is fails unless a call returned this.
-func is(t *testing.T, want any) func(got any, err error) {
-	t.Helper()
-	return func(got any, err error) {
-		t.Helper()
-		if err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("got %#v, %v, want %#v", got, err, want)
-		}
-	}
-}
-
 // Media that another server has open are used there, and go on here when it ends.
 func TestMiMeiOfMediaElsewhere(t *testing.T) {
 	tiertest.Standard(t)
-	first, second := startTwo(t)
+	first := servertest.New(t)
+	second := servertest.Join(t, first)
 	defer mustStop(t, first)
-	c := dialMiMei(t, first)
+	c := clienttest.DialMiMei(t, first)
 	sid := loginMiMei(t, c)
 	owned := func(mid string, kind catalog.MediumKind) string { // a medium that MiMei has never opened
 		t.Helper()
-		if _, err := second.control.CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: mid, Kind: string(kind)}); err != nil {
+		if _, err := second.Control().CreateVolume(t.Context(), &atollv1.CreateVolumeRequest{Name: mid, Kind: string(kind)}); err != nil {
 			t.Fatal(err)
 		}
-		stay, err := second.volumes.Visit(t.Context(), kind, mid)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(stay.Leave)
+		_, release := clienttest.OpenEngine(t, second, kind, mid)
+		t.Cleanup(release)
 		return mid
 	}
 	base, tree := owned("a-db", catalog.KindDB), owned("a-tree", catalog.KindFS)

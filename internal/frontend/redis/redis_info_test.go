@@ -1,4 +1,4 @@
-package server
+package redis_test
 
 import (
 	"fmt"
@@ -7,29 +7,31 @@ import (
 	"testing"
 	"time"
 
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // wantKeyspace asks until INFO has learned of all databases, and compares their lines.
 func (c *redisClient) wantKeyspace(want string) {
-	c.t.Helper()
+	c.T.Helper()
 	c.SetDeadline(time.Now().Add(2 * time.Minute))
 	for {
 		var n int
 		io.WriteString(c, "INFO\r\n")
-		_, err := fmt.Fscanf(c.r, "$%d\r\n", &n)
+		_, err := fmt.Fscanf(c.Reader, "$%d\r\n", &n)
 		text := make([]byte, n+2)
 		if err == nil {
-			_, err = io.ReadFull(c.r, text)
+			_, err = io.ReadFull(c.Reader, text)
 		}
 		if err != nil {
-			c.t.Fatal(err)
+			c.T.Fatal(err)
 		}
 		if !strings.Contains(string(text), "databases_unknown:0") {
 			continue
 		}
 		if _, have, _ := strings.Cut(string(text), "# Keyspace\r\n"); !strings.HasPrefix(have, want) {
-			c.t.Errorf("INFO has %q, want %q", have, want)
+			c.T.Errorf("INFO has %q, want %q", have, want)
 		}
 		return
 	}
@@ -41,10 +43,10 @@ func TestRedisInfoLetsDatabasesClose(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t, testDir(t), "--disk", testDir(t))
 	cfg.Redis = "127.0.0.1:0"
-	first := start(t, cfg, Options{})
-	cfg = testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0))
+	first := start(t, cfg, server.Options{})
+	cfg = testConfig(t, testDir(t), "--roles", "gateway", "--join", first.APIAddr(), "--token", clienttest.Token(t, first, 0))
 	cfg.Redis = "127.0.0.1:0"
-	servers := []*Server{first, start(t, cfg, Options{})}
+	servers := []*server.Server{first, start(t, cfg, server.Options{})}
 	agents := []*redisClient{dialRedis(t, servers[0]), dialRedis(t, servers[1])}
 	poll := func(want string) {
 		t.Helper()
@@ -60,17 +62,17 @@ func TestRedisInfoLetsDatabasesClose(t *testing.T) {
 	closeIdle := func(want string) {
 		t.Helper()
 		for _, s := range servers {
-			o, open := hosted(s, "db0")
-			for end := time.Now().Add(2 * time.Minute); open && !s.volumes.CloseID(t.Context(), o.ID); poll(want) {
+			id, open := clienttest.MediumID(t, s, "db0"), clienttest.IsOpen(s, "db0")
+			for end := time.Now().Add(2 * time.Minute); open && !clienttest.CloseUnused(t, s, id); poll(want) {
 				if time.Now().After(end) {
 					t.Fatal("the database stays open")
 				}
 			}
 		}
 	}
-	isOpen := func() bool { return len(servers[0].volumes.Handles())+len(servers[1].volumes.Handles()) > 0 }
+	anyOpen := func() bool { return clienttest.CountOpen(servers[0])+clienttest.CountOpen(servers[1]) > 0 }
 
-	if poll("\r\n"); isOpen() {
+	if poll("\r\n"); anyOpen() {
 		t.Error("INFO has created a database")
 	}
 	for i, command := range []string{"SET a 1", "SET b 1"} {
@@ -78,7 +80,7 @@ func TestRedisInfoLetsDatabasesClose(t *testing.T) {
 		want := fmt.Sprintf("db0:keys=%d,expires=0", i+1)
 		poll(want)
 		closeIdle(want)
-		if poll(want); isOpen() {
+		if poll(want); anyOpen() {
 			t.Error("INFO has opened the database")
 		}
 	}

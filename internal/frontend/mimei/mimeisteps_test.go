@@ -1,4 +1,4 @@
-package server
+package mimei_test
 
 import (
 	"cmp"
@@ -15,6 +15,7 @@ import (
 	mimeifront "github.com/atollstore/atoll/internal/frontend/mimei"
 	gateway "github.com/atollstore/atoll/internal/gateway/mimei"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/tiertest"
 	"github.com/atollstore/atoll/mimei"
 )
@@ -145,9 +146,9 @@ func (c *caller) prepare(versions int) string {
 // as the call would have left it, with all files that either needs.
 func TestMiMeiEndsAtEachStep(t *testing.T) {
 	tiertest.Standard(t)
-	s := start(t, testConfig(t, testDir(t)), Options{})
+	s := servertest.New(t)
 	defer mustStop(t, s)
-	b := mimeiCluster{mimeifront.NewBackend(s.env), s}
+	b := mimeiCluster{mimeifront.NewBackend(s.Env()), s}
 	for name, x := range map[string]struct {
 		versions int
 		call     func(c *caller, mid string) (any, error)
@@ -195,7 +196,7 @@ func TestMiMeiEndsAtEachStep(t *testing.T) {
 				c.do("MMDelete", c.sid, mid)
 			}
 			c.refused(mimei.ErrNotExist, "MMGetRight", c.sid, mid, "")
-			if _, err := b.s.control.RestoreTrash(t.Context(), &atollv1.RestoreTrashRequest{Path: "mimei/" + mid}); err != nil {
+			if _, err := b.s.Control().RestoreTrash(t.Context(), &atollv1.RestoreTrashRequest{Path: "mimei/" + mid}); err != nil {
 				t.Fatal(err)
 			}
 			is(t, outcome{"cur: state0 []; next: 1", []string{"file0"}})(c.look(mid), nil)

@@ -1,4 +1,4 @@
-package server
+package redis_test
 
 import (
 	"bytes"
@@ -21,20 +21,22 @@ import (
 	"github.com/atollstore/atoll/internal/auth"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/kv"
-	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/route"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
+	"github.com/atollstore/atoll/internal/server/servertest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 // until reads lines up to one that begins with prefix, and returns it.
 func (c *redisClient) until(prefix string) string {
-	c.t.Helper()
+	c.T.Helper()
 	c.SetDeadline(time.Now().Add(patience))
 	for {
-		line, err := c.r.ReadString('\n')
+		line, err := c.Reader.ReadString('\n')
 		if err != nil {
-			c.t.Fatalf("waiting for %q: %v", prefix, err)
+			c.T.Fatalf("waiting for %q: %v", prefix, err)
 		}
 		if strings.HasPrefix(line, prefix) {
 			return strings.TrimSpace(line)
@@ -44,27 +46,27 @@ func (c *redisClient) until(prefix string) string {
 
 // send sends commands, one on each line.
 func (c *redisClient) send(commands string) {
-	c.t.Helper()
+	c.T.Helper()
 	c.SetDeadline(time.Now().Add(patience))
 	if _, err := io.WriteString(c, commands+"\n"); err != nil {
-		c.t.Fatal(err)
+		c.T.Fatal(err)
 	}
 }
 
 // swap sends SWAPDB until it is not told to retry, as it may be on a slow machine.
 func (c *redisClient) swap(numbers string) {
-	c.t.Helper()
-	eventually(c.t, "SWAPDB "+numbers, func() bool {
+	c.T.Helper()
+	eventually(c.T, "SWAPDB "+numbers, func() bool {
 		c.send("SWAPDB " + numbers)
 		reply := c.until("")
 		if reply != "+OK" && !strings.HasPrefix(reply, "-TRYAGAIN") {
-			c.t.Fatalf("SWAPDB %s: %s", numbers, reply)
+			c.T.Fatalf("SWAPDB %s: %s", numbers, reply)
 		}
 		return reply == "+OK"
 	})
 }
 
-func dialDatabase(t *testing.T, s *Server, number int) *redisClient {
+func dialDatabase(t *testing.T, s *server.Server, number int) *redisClient {
 	c := dialRedis(t, s)
 	c.want("+OK", fmt.Sprint("SELECT ", number))
 	return c
@@ -74,16 +76,16 @@ func dialDatabase(t *testing.T, s *Server, number int) *redisClient {
 func TestSwapDatabases(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
-	first, second := pair(t, Options{})
+	first, second := servertest.Pair(t)
 	defer mustStop(t, second)
-	servers := []*Server{first, second}
+	servers := []*server.Server{first, second}
 	live, spare := dialDatabase(t, first, 0), dialDatabase(t, second, 1)
 	live.want("+OK", "SET k old")
 	spare.want("+OK", "SET k new")
 	spare.want(":2", "RPUSH jobs job job")
 	moveTo(t, first, "db0", first)
 	moveTo(t, first, "db1", second)
-	if _, err := second.control.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
+	if _, err := second.Control().CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
 		t.Fatal(err)
 	}
 	var blocked, watching, tracking []*redisClient
@@ -119,15 +121,15 @@ func TestSwapDatabases(t *testing.T) {
 	spare.want("-ERR no such database", "SELECT db2@1")
 	spare.want("+OK", "SELECT db1@1") // versions go with the data
 	spare.want("old", "GET k")
-	if _, err := second.control.CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
+	if _, err := second.Control().CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
 		t.Fatal(err)
 	}
 	spare.want("+OK", "SELECT db0@last")
 	spare.want("new", "GET k")
 	version.want("-ERR the name of the selected version now means another database; SELECT it again", "GET k")
 	for _, name := range []string{"db0", "db1"} {
-		rec, err := first.cat.MediumByName(t.Context(), name)
-		if o, ok := hosted(first, name); err != nil || !ok || o.ID != rec.ID {
+		rec, err := first.Env().Catalog.MediumByName(t.Context(), name)
+		if o, ok := clienttest.Handle(first, name); err != nil || !ok || o.ID != rec.ID {
 			t.Errorf("%s is not open under its name at the primary of db0: %v", name, err)
 		}
 	}
@@ -135,7 +137,7 @@ func TestSwapDatabases(t *testing.T) {
 	missing := dialDatabase(t, second, 5)
 	missing.want("$-1", "GET k")
 	missing.swap("5 6")
-	if _, err := first.cat.MediumByName(t.Context(), "db5"); err == nil {
+	if _, err := first.Env().Catalog.MediumByName(t.Context(), "db5"); err == nil {
 		t.Error("a swap of two missing databases has created one")
 	}
 	missing.swap("5 0")
@@ -148,10 +150,10 @@ func TestSwapOvertakesLookup(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t, testDir(t))
 	cfg.Redis = "127.0.0.1:0"
-	s, ctx := start(t, cfg, Options{}), t.Context()
+	s, ctx := start(t, cfg, server.Options{}), t.Context()
 	c := dialRedis(t, s)
 	c.want("+OK", "SET k v")
-	router := route.New(route.Options{Catalog: s.cat, Media: s.volumes, Auth: s.logins, Session: s.session, Log: s.log,
+	router := route.New(route.Options{Catalog: s.Env().Catalog, Media: s.Media(), Auth: s.Env().Auth, Session: s.Env().Session, Log: s.Env().Log,
 		AfterLookup: sync.OnceFunc(func() { c.swap("0 1") })})
 	defer router.Close()
 	local, _, err := router.Open(ctx, databaseRequest("db0"))
@@ -160,7 +162,7 @@ func TestSwapOvertakesLookup(t *testing.T) {
 	}
 	defer local.Leave()
 	c.want("$-1", "GET k")
-	if rec, err := s.cat.MediumByName(ctx, "db0"); err != nil || local.Rec.ID != rec.ID {
+	if rec, err := s.Env().Catalog.MediumByName(ctx, "db0"); err != nil || local.Rec.ID != rec.ID {
 		t.Errorf("opened medium %v, but db0 is %v: %v", local.Rec.ID, rec.ID, err)
 	}
 }
@@ -175,20 +177,20 @@ func TestSwapCalledOff(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t, testDir(t))
 	cfg.Redis = "127.0.0.1:0"
-	s := start(t, cfg, Options{})
-	var stays []*mediaset.EngineHandle
+	s := start(t, cfg, server.Options{})
+	var opened []*route.Local
 	for n := range 2 {
 		dialDatabase(t, s, n).want("+OK", fmt.Sprint("SET k ", n))
-		local, _, err := s.router.Open(t.Context(), databaseRequest(fmt.Sprint("db", n)))
+		local, _, err := s.Env().Router.Open(t.Context(), databaseRequest(fmt.Sprint("db", n)))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer local.Leave()
-		stays = append(stays, &local.EngineHandle)
+		opened = append(opened, local)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := s.volumes.SwapNames(ctx, stays[0], stays[1]); !errors.Is(err, context.Canceled) {
+	if err := s.Env().Media.SwapNames(ctx, &opened[0].EngineHandle, &opened[1].EngineHandle); !errors.Is(err, context.Canceled) {
 		t.Errorf("the swap has ended with %v", err)
 	}
 	dialRedis(t, s).want("0", "GET k")
@@ -219,11 +221,11 @@ var swappedCounters = porcupine.Model{
 // Clients at two servers see one order of writes, reads and swaps, while both servers swap
 // overlapping pairs and the databases are moved apart again.
 func TestSwapLinearizable(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	t.Parallel()
-	first, second := pair(t, Options{})
+	first, second := servertest.Pair(t)
 	defer mustStop(t, second)
-	servers, ctx, begun := []*Server{first, second}, t.Context(), time.Now()
+	servers, ctx, begun := []*server.Server{first, second}, t.Context(), time.Now()
 	for n := range 3 {
 		dialDatabase(t, servers[n%2], n).want("+OK", fmt.Sprint("SET n ", n*1e6))
 	}
@@ -250,7 +252,7 @@ func TestSwapLinearizable(t *testing.T) {
 		history = append(history, op)
 		return true
 	}
-	dial := func(s *Server, n int) *redis.Client {
+	dial := func(s *server.Server, n int) *redis.Client {
 		r := redis.NewClient(&redis.Options{Addr: s.RedisAddr(), DB: n, MaxRetries: -1, ReadTimeout: patience, PoolSize: 1})
 		t.Cleanup(func() { r.Close() })
 		return r
@@ -271,7 +273,7 @@ func TestSwapLinearizable(t *testing.T) {
 		swappers.Go(func() {
 			for n := i; n < i+4 && !t.Failed(); {
 				// The move is refused while a swap has the database, which is fine too.
-				_, _ = s.control.MoveVolume(ctx, &atollv1.MoveVolumeRequest{Name: fmt.Sprint("db", n%3), To: second.apiAddr})
+				_, _ = s.Control().MoveVolume(ctx, &atollv1.MoveVolumeRequest{Name: fmt.Sprint("db", n%3), To: second.APIAddr()})
 				if do(r, swapCall{"SWAPDB", n % 3, (n + 1) % 3}) {
 					n++
 				}
@@ -292,7 +294,7 @@ func TestSwapLinearizable(t *testing.T) {
 func TestSwapRefused(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
-	first, second := pair(t, Options{})
+	first, second := servertest.Pair(t)
 	defer mustStop(t, second)
 	ctx, c := t.Context(), dialRedis(t, first)
 	c.want("+OK", "SET k v")
@@ -306,7 +308,7 @@ func TestSwapRefused(t *testing.T) {
 	scripted, beside := dialDatabase(t, first, 4), dialRedis(t, first)
 	scripted.want("+OK", "SET other v")
 	moveTo(t, first, "db4", first)
-	local, _, err := first.router.Open(ctx, databaseRequest("db4"))
+	local, _, err := first.Env().Router.Open(ctx, databaseRequest("db4"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -317,11 +319,11 @@ func TestSwapRefused(t *testing.T) {
 	beside.send("SWAPDB 0 4")
 
 	var waiting []*redisClient
-	for i, s := range []*Server{first, second} {
+	for i, s := range []*server.Server{first, second} {
 		dialDatabase(t, s, 1+i).want("+OK", "SET other v")
 		name := fmt.Sprint("db", 1+i)
 		moveTo(t, first, name, s)
-		user, _, err := s.router.Open(ctx, route.Request{Credential: auth.Trusted(), Action: auth.Write, Kind: catalog.KindDB, Name: name})
+		user, _, err := s.Env().Router.Open(ctx, route.Request{Credential: auth.Trusted(), Action: auth.Write, Kind: catalog.KindDB, Name: name})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -336,14 +338,14 @@ func TestSwapRefused(t *testing.T) {
 	c.want("v", "GET k")
 	endScript()
 
-	older := second.session().Process()
+	older := second.Env().Session().Process()
 	older.ID, older.Host, older.Wire, older.FollowsSwaps = atoll.UUID{}, "older", "", false
-	session, err := first.cat.OpenSession(ctx, older)
+	session, err := first.Env().Catalog.OpenSession(ctx, older)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer session.Close(ctx)
-	eventually(t, "the older server is known", func() bool { return first.cat.State().Processes[session.ID()].Host == "older" })
+	eventually(t, "the older server is known", func() bool { return first.Env().Catalog.State().Processes[session.ID()].Host == "older" })
 	c.send("SWAPDB 0 3")
 	refused(c, "-ERR the databases were not swapped: server older ("+older.API+") runs an older release")
 	c.want("v", "GET k")
@@ -354,9 +356,9 @@ func TestSwapKeepsUsersApart(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t, testDir(t))
 	cfg.Redis = "0.0.0.0:0" // This address requires logins.
-	s, ctx := start(t, cfg, Options{}), t.Context()
+	s, ctx := start(t, cfg, server.Options{}), t.Context()
 	login := func(name string) *redisClient {
-		if _, err := s.control.CreateUser(ctx, &atollv1.CreateUserRequest{Name: name, Password: "secret"}); err != nil {
+		if _, err := s.Control().CreateUser(ctx, &atollv1.CreateUserRequest{Name: name, Password: "secret"}); err != nil {
 			t.Fatal(err)
 		}
 		c := dialRedisTLS(t, s)
@@ -369,7 +371,7 @@ func TestSwapKeepsUsersApart(t *testing.T) {
 	alice.swap("0 1")
 	alice.want("$-1", "GET k")
 	bob.want("bob", "GET k")
-	if _, err := s.control.ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "alice/db1", Owner: "bob"}); err != nil {
+	if _, err := s.Control().ChangeOwner(ctx, &atollv1.ChangeOwnerRequest{Path: "alice/db1", Owner: "bob"}); err != nil {
 		t.Fatal(err)
 	}
 	alice.want("-NOPERM this user has no permissions for that", "SWAPDB 0 1")
@@ -383,11 +385,11 @@ func TestSwapKeepsQuota(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig(t, testDir(t))
 	cfg.Redis = "127.0.0.1:0"
-	s := start(t, cfg, Options{})
+	s := start(t, cfg, server.Options{})
 	zero, one := dialDatabase(t, s, 0), dialDatabase(t, s, 1)
 	zero.want("+OK", "SET k v")
 	setQuota := func(r *atollv1.SetQuotaRequest) {
-		if _, err := s.control.SetQuota(t.Context(), r); err != nil {
+		if _, err := s.Control().SetQuota(t.Context(), r); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -408,7 +410,7 @@ func TestSwapOutlastsOldBackup(t *testing.T) {
 	t.Parallel()
 	ctx, socket := t.Context(), testDir(t)+"/etcd.sock"
 	etcd := func() *kv.EtcdServer {
-		e, err := kv.StartEtcd(ctx, kv.EtcdOptions{Dir: testDir(t) + "/etcd", Name: "one", ClientSocket: socket, Log: testLog(t)})
+		e, err := kv.StartEtcd(ctx, kv.EtcdOptions{Dir: testDir(t) + "/etcd", Name: "one", ClientSocket: socket, Log: clienttest.Log(t)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -417,11 +419,11 @@ func TestSwapOutlastsOldBackup(t *testing.T) {
 	lost := etcd()
 	cfg := testConfig(t, testDir(t), "--etcd", "unix://"+socket)
 	cfg.Redis = "127.0.0.1:0"
-	s := start(t, cfg, Options{})
+	s := start(t, cfg, server.Options{})
 	dialDatabase(t, s, 0).want("+OK", "SET k old")
 	dialDatabase(t, s, 1).want("+OK", "SET k new")
 	var backup bytes.Buffer
-	if err := s.control.BackupCluster(ctx, &backup); err != nil {
+	if err := s.Control().BackupCluster(ctx, &backup); err != nil {
 		t.Fatal(err)
 	}
 	dialRedis(t, s).swap("0 1")
@@ -431,12 +433,12 @@ func TestSwapOutlastsOldBackup(t *testing.T) {
 	}
 
 	defer etcd().Close()
-	if _, err := Refill(ctx, cfg, testLog(t), &backup); err != nil {
+	if _, err := server.Refill(ctx, cfg, clienttest.Log(t), &backup); err != nil {
 		t.Fatal(err)
 	}
-	s = start(t, cfg, Options{})
+	s = start(t, cfg, server.Options{})
 	defer mustStop(t, s)
-	eventually(t, "compared with the nodes", func() bool { return s.cat.State().Restored == nil })
+	eventually(t, "compared with the nodes", func() bool { return s.Env().Catalog.State().Restored == nil })
 	dialDatabase(t, s, 0).want("new", "GET k")
 	dialDatabase(t, s, 1).want("old", "GET k")
 }

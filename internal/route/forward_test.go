@@ -1,8 +1,8 @@
-package server
+package route_test
 
 import (
 	"context"
-	"slices"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -11,7 +11,8 @@ import (
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/service"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
@@ -20,8 +21,8 @@ import (
 // asked; versions are read from any.
 func TestForward(t *testing.T) {
 	tiertest.Standard(t)
-	first := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), Options{})
-	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})
+	first := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), server.Options{})
+	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.APIAddr(), "--token", clienttest.Token(t, first, 0)), server.Options{})
 	defer mustStop(t, first)
 	defer mustStop(t, second)
 	ctx := t.Context()
@@ -30,8 +31,8 @@ func TestForward(t *testing.T) {
 	dev := open(t, second, "disk1")
 	put(t, dev, 0, 8192, 1)
 	v := backup(t, c, "one", "disk1")[0]
-	if v.Name != "one" || len(first.volumes.Handles()) != 0 {
-		t.Errorf("made %v, the first server has %d volumes open", v, len(first.volumes.Handles()))
+	if v.Name != "one" || clienttest.CountOpen(first) != 0 {
+		t.Errorf("made %v, the first server has %d volumes open", v, clienttest.CountOpen(first))
 	}
 	put(t, dev, 4096, 4096, 2)
 	l, err := c.Versions.ListVersions(ctx, &atollv1.ListVersionsRequest{Name: "disk1"})
@@ -54,7 +55,7 @@ func TestForward(t *testing.T) {
 	_, err = c.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{Media: []string{"disk1"}, Name: "one"})
 	want(t, err, atoll.ErrExist)
 	got, err := c.Volumes.GetVolume(ctx, &atollv1.GetVolumeRequest{Name: "disk1", Open: true})
-	if err != nil || !got.Open || got.GetVersions() != 1 || got.ServedBy != second.session().ID().String() || !strings.Contains(got.Urls[0], second.home.Path()) {
+	if err != nil || !got.Open || got.GetVersions() != 1 || got.ServedBy != second.Env().Session().ID().String() || !strings.Contains(got.Urls[0], filepath.Dir(second.Socket())) {
 		t.Errorf("volume %v %v", got, err)
 	}
 	_, err = c.Volumes.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: "disk1"})
@@ -82,7 +83,7 @@ func TestForward(t *testing.T) {
 		t.Errorf("group %v", g)
 	}
 
-	view, _, err := openExport(ctx, first, "disk1@one")
+	view, _, err := clienttest.OpenExport(ctx, first, "disk1@one")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,8 +96,8 @@ func TestForward(t *testing.T) {
 	if at(t, view, 4096) != 1 {
 		t.Error("the view changed with the deletion of its version")
 	}
-	first.volumes.Release(view)
-	second.volumes.Release(dev)
+	clienttest.Release(first, view)
+	clienttest.Release(second, dev)
 	if _, err := c.Names.Rename(ctx, &atollv1.RenameRequest{From: "disk1", To: "clone", Replace: true}); err != nil {
 		t.Errorf("rename over a volume of the other server: %v", err)
 	}
@@ -111,24 +112,21 @@ func TestForward(t *testing.T) {
 // A client that waits at one server for a volume that another has open does not
 // keep that server from passing calls on.
 func TestForwardWhileAwaited(t *testing.T) {
-	first := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), Options{})
-	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})
+	first := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), server.Options{})
+	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.APIAddr(), "--token", clienttest.Token(t, first, 0)), server.Options{})
 	defer mustStop(t, first)
 	defer mustStop(t, second)
 	create(t, second, "disk1", "writethrough")
 	dev := open(t, second, "disk1")
-	rec, err := first.volumes.Find(t.Context(), "disk1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer second.volumes.Release(dev)
+	id := clienttest.MediumID(t, first, "disk1")
+	defer clienttest.Release(second, dev)
 	ctx, cancel := context.WithCancel(t.Context())
 	waited := make(chan error, 1)
 	go func() {
-		_, _, err := openExport(ctx, first, "disk1")
+		_, _, err := clienttest.OpenExport(ctx, first, "disk1")
 		waited <- err
 	}()
-	eventually(t, "the client waits", func() bool { return first.volumes.Has(rec.ID) })
+	eventually(t, "the client waits", func() bool { return clienttest.Has(first, id) })
 	if _, err := client(t, first).Volumes.CheckVolume(t.Context(), &atollv1.CheckVolumeRequest{Name: "disk1"}); err != nil {
 		t.Errorf("a call while a client waits: %v", err)
 	}
@@ -138,23 +136,13 @@ func TestForwardWhileAwaited(t *testing.T) {
 	}
 }
 
-// hosted finds an open volume by name.
-func hosted(s *Server, name string) (*mediaset.Handle, bool) {
-	list := s.volumes.Handles()
-	i := slices.IndexFunc(list, func(o *mediaset.Handle) bool { return o.Name == name })
-	if i < 0 {
-		return nil, false
-	}
-	return list[i], true
-}
-
 // A call about a volume whose owner has just died waits for its lease to end, and
 // is done here then.
 func TestForwardToDead(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
-	first := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), Options{})
-	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.cfg.Listen, "--token", token(t, first, 0)), Options{})
+	first := start(t, testConfig(t, testDir(t), "--disk", testDir(t)), server.Options{})
+	second := start(t, testConfig(t, testDir(t), "--roles", "gateway", "--join", first.APIAddr(), "--token", clienttest.Token(t, first, 0)), server.Options{})
 	defer mustStop(t, first)
 	defer mustStop(t, second)
 	create(t, second, "disk1", "writethrough")
@@ -162,7 +150,7 @@ func TestForwardToDead(t *testing.T) {
 	put(t, dev, 0, 4096, 1)
 	// Nobody listens at the owner's address any more; its lease ends a second
 	// later.
-	for _, srv := range second.https {
+	for _, srv := range second.HTTPServers() {
 		if err := srv.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -170,7 +158,7 @@ func TestForwardToDead(t *testing.T) {
 	var ended atomic.Bool
 	gone := time.AfterFunc(time.Second, func() {
 		ended.Store(true)
-		if err := first.cat.EndSession(t.Context(), second.session().ID()); err != nil {
+		if err := first.Env().Catalog.EndSession(t.Context(), second.Env().Session().ID()); err != nil {
 			t.Error(err)
 		}
 	})
@@ -179,8 +167,8 @@ func TestForwardToDead(t *testing.T) {
 	if v.Name != "one" || !ended.Load() {
 		t.Errorf("made %v; the owner had lost its lease: %v", v, ended.Load())
 	}
-	if _, ok := hosted(first, "disk1"); !ok {
+	if !isOpen(first, "disk1") {
 		t.Error("not taken over")
 	}
-	second.volumes.Release(dev)
+	clienttest.Release(second, dev)
 }

@@ -1,4 +1,4 @@
-package server
+package files_test
 
 import (
 	"encoding/json"
@@ -8,24 +8,24 @@ import (
 	"testing"
 
 	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
 func TestMountedPathIsEncrypted(t *testing.T) {
 	tiertest.Standard(t)
-	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
-		t.Skip("needs root and /dev/fuse")
-	}
-	cfg := testConfig(t, testDir(t), "--key-file", writeKeys(t, filepath.Join(testDir(t), "key"), "one"))
-	s, ctx, ok := start(t, cfg, Options{}), t.Context(), succeeds(t)
-	ok(s.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
+	needFUSE(t)
+	cfg := testConfig(t, testDir(t), "--key-file", clienttest.WriteKeys(t, filepath.Join(testDir(t), "key"), "one"))
+	s, ctx, ok := start(t, cfg, server.Options{}), t.Context(), succeeds(t)
+	ok(s.Control().CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "photos", Kind: "fs"}))
 	reply, err := client(t, s).Do(ctx, "PUT", "/fs/photos:/merger/f?parents", nil, strings.NewReader("x"), 1)
 	noError(t, err)
 	noError(t, reply.Body.Close())
-	mount, list := &atollv1.MountRequest{Name: "photos", Path: "merger", Dir: testDir(t)}, s.home.Path("mounts.json")
-	defer func() { ok(s.control.UnmountFiles(ctx, &atollv1.UnmountRequest{Dir: mount.Dir, Force: true})) }()
+	mount, list := &atollv1.MountRequest{Name: "photos", Path: "merger", Dir: testDir(t)}, filepath.Join(cfg.Data, "mounts.json")
+	defer func() { ok(s.Control().UnmountFiles(ctx, &atollv1.UnmountRequest{Dir: mount.Dir, Force: true})) }()
 	check := func(when string) {
-		ok(s.control.MountFiles(ctx, mount)) // It waits for a mount that the server makes again.
+		ok(s.Control().MountFiles(ctx, mount)) // It waits for a mount that the server makes again.
 		ok(os.Stat(filepath.Join(mount.Dir, "f")))
 		if text, err := os.ReadFile(list); err != nil || strings.Contains(string(text), mount.Path) {
 			t.Errorf("%s: %v, %s", when, err, text)
@@ -34,13 +34,13 @@ func TestMountedPathIsEncrypted(t *testing.T) {
 	check("new")
 
 	mustStop(t, s)
-	s = start(t, cfg, Options{})
+	s = start(t, cfg, server.Options{})
 	check("after a restart")
 
 	mustStop(t, s)
 	released, err := json.Marshal([]map[string]string{{"name": mount.Name, "path": mount.Path, "dir": mount.Dir}})
 	noError(t, err)
 	noError(t, os.WriteFile(list, released, 0o600))
-	s = start(t, cfg, Options{})
+	s = start(t, cfg, server.Options{})
 	check("after an upgrade")
 }

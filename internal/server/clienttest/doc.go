@@ -1,0 +1,25 @@
+// Package clienttest has the clients, faults and assertions for tests of running servers.
+//
+// Package servertest starts such servers. The two are separate because the tests inside package
+// server use this one, which therefore cannot import it.
+package clienttest
+
+import (
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/frontend"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/stream"
+)
+
+// Server is the part of *server.Server that this package uses.
+type Server interface {
+	APIAddr() string
+	RedisAddr() string
+	Socket() string
+	Stop() error
+
+	Control() api.Backend
+	Env() *frontend.Env
+	Media() *mediaset.Set
+	Nodes() *stream.Nodes
+}

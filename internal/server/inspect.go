@@ -1,0 +1,35 @@
+package server
+
+import (
+	"net/http"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/frontend"
+	nbdfront "github.com/atollstore/atoll/internal/frontend/nbd"
+	"github.com/atollstore/atoll/internal/maintenance"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/stream"
+)
+
+// The methods in this file let the tests of a part observe a running server and inject faults.
+
+// Control returns the control API below its transport.
+func (s *Server) Control() api.Backend { return s.control }
+
+// Env returns what the server offers its frontends.
+func (s *Server) Env() *frontend.Env { return s.env }
+
+// Media returns the set of open media.
+func (s *Server) Media() *mediaset.Set { return s.volumes }
+
+// Nodes returns the server's clients of storage nodes.
+func (s *Server) Nodes() *stream.Nodes { return s.nodes }
+
+// NBD returns the NBD frontend.
+func (s *Server) NBD() *nbdfront.Frontend { return s.nbd }
+
+// Worker returns the part that does the leader's periodic work.
+func (s *Server) Worker() *maintenance.Worker { return s.worker }
+
+// HTTPServers returns the HTTP servers of the control API.
+func (s *Server) HTTPServers() []*http.Server { return s.https }
