@@ -46,7 +46,7 @@ func (r routing) listings(t *testing.T) {
 	clienttest.Fill(t, dev, 8, true)
 	backup(t, c, "v1", name)
 	listed(fmt.Sprint(size/2, 1, true))
-	clienttest.Fill(t, dev, 16, false) // only closing writes these out
+	clienttest.Fill(t, dev, 16, false) // Only closing the volume flushes these writes.
 	clienttest.Release(r.first, dev)
 	id := clienttest.MediumID(t, r.first, name)
 	eventually(t, "closed", func() bool { return clienttest.CloseUnused(t, r.first, id) })

@@ -17,8 +17,8 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// apart is a cluster of two servers with the users of people. Media are open at the
-// primary, and users call the gateway.
+// apart is a cluster of two servers with the users of clienttest.CreateUsers. Media are open
+// at the primary, and users call the gateway.
 type apart struct {
 	primary, gateway *Server
 	root             *control

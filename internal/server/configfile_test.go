@@ -67,7 +67,7 @@ func TestCommasInLists(t *testing.T) {
 	}
 }
 
-// What LoadConfig or CheckStart refuses has the line and the cause, and shows no secret.
+// Errors of LoadConfig and CheckStart name the line and the cause, and show no secret.
 func TestConfigFileErrors(t *testing.T) {
 	for line, want := range map[string]string{
 		`disk_limit = "1G"`:                      `did you mean "disk-limit"?`,

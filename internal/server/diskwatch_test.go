@@ -85,7 +85,7 @@ func TestVanishedDiskIsReplacedOnRequest(t *testing.T) {
 	t.Parallel()
 	cfg := ownDisks(t)
 	s := start(t, cfg, Options{})
-	eventually(t, "the directory is removed", func() bool { return os.RemoveAll(cfg.Disks[2]) == nil }) // the node makes files meanwhile
+	eventually(t, "the directory is removed", func() bool { return os.RemoveAll(cfg.Disks[2]) == nil }) // The node creates files meanwhile.
 	eventually(t, "node 3 is down", func() bool { return !nodeIsUp(s, 3) })
 	if _, err := s.control.SetNode(t.Context(), &atollv1.SetNodeRequest{Id: 3, State: "removed"}); err != nil {
 		t.Fatal(err)

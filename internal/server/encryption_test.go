@@ -123,7 +123,7 @@ func (m marked) verify(t *testing.T, s *Server) {
 	}))
 }
 
-// encodeAll has all that a medium holds compacted into coded segments.
+// encodeAll compacts all data of a medium into coded segments.
 func encodeAll(t *testing.T, s *Server, name string) {
 	t.Helper()
 	ctx := t.Context()

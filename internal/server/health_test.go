@@ -205,7 +205,7 @@ func spoil(t *testing.T, s *Server, nodes ...atoll.NodeID) {
 	}
 }
 
-// What a check finds shows everywhere, outlasts a restart, and goes with the medium.
+// Damage that a check finds is reported everywhere, also after a restart, until the medium is deleted.
 func TestDamageIsShown(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
@@ -231,7 +231,7 @@ func TestDamageIsShown(t *testing.T) {
 		events, _, _ := s.cat.Events(t.Context(), "")
 		return slices.ContainsFunc(events, func(e catalog.Event) bool { return e.Level == "error" && e.Object == "secret" })
 	})
-	for _, k := range s.disks.List() { // a scrub is due at the next start, and no other after it
+	for _, k := range s.disks.List() { // This schedules a single scrub, at the next start.
 		if err := k.Node.SetScrubMark(node.ScrubMark{Whole: time.Now().AddDate(0, -1, 0)}); err != nil {
 			t.Fatal(err)
 		}

@@ -78,7 +78,7 @@ func (c *insight) capacity(t *testing.T) {
 		if err != nil || r.UsedBytes+r.VersionBytes+r.ReclaimableBytes+r.ReservedBytes+r.FreeBytes != r.TotalBytes {
 			t.Fatalf("capacity: %v, %v", r, err)
 		}
-		if r.VersionBytes < 3<<20 && time.Since(closed) > 5*time.Second { // a stalled catalog has missed the report at the close
+		if r.VersionBytes < 3<<20 && time.Since(closed) > 5*time.Second { // A stalled catalog has missed the report at the close.
 			_, _ = primary.control.Volume(ctx, "disk", true)
 		}
 		return r.VersionBytes >= 3<<20 && r.VersionBytes < 4<<20
@@ -180,7 +180,7 @@ func recorded(ctx context.Context, s *Server) (written, writes, commands, files 
 	return written, writes, commands, files
 }
 
-// What a server did stays in the history when it is gone, and it has the history when it is back.
+// The history keeps a stopped server's load, and that server has the history after its restart.
 func (c *insight) lossOfAServer(t *testing.T) {
 	ctx, ok, first := t.Context(), succeeds(t), c.servers[0]
 	if r := wantHealth(t, c.servers[2], "disk", "healthy", 2); len(r.Nodes) != 3 || r.Nodes[2].Bytes < 3<<20 {

@@ -96,7 +96,7 @@ func readsBlock(t *testing.T, c *nbd.Client) bool {
 	return c.ReadAt(t.Context(), make([]byte, 4096), 0) == nil
 }
 
-// awaitLogout waits until all has ended that the user's password has opened.
+// awaitLogout waits until all access that the user's password has granted has ended.
 func (u connectedUser) awaitLogout(t *testing.T) {
 	t.Helper()
 	if !closedWithin(u.monitor, patience) || !closedWithin(u.mount, patience) {

@@ -41,7 +41,7 @@ func TestWriterGetsSpaceOfClosedVolume(t *testing.T) {
 	eventually(t, "the garbage is reported", func() bool { return s.cat.State().SpaceUse().Reclaimable >= 3*10<<20 })
 
 	defer s.volumes.Release(open(t, s, "writer"))
-	all := s.volumes.Handles() // the closed one may be open again, for reclaim
+	all := s.volumes.Handles() // Reclaim may have reopened the closed volume.
 	vol, written := all[slices.IndexFunc(all, func(w *mediaset.Handle) bool { return w.ID != o.ID })].Volume, int64(0)
 	for ; ; written += 1 << 20 {
 		if err := vol.Write(ctx, nil, data, written, true); errors.Is(err, atoll.ErrNoSpace) {

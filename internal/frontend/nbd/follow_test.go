@@ -13,15 +13,15 @@ import (
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
-// remoteFollower opens a volume at primary and returns its follower at gateway.
-func remoteFollower(t *testing.T, gateway, primary *server.Server, name string) *nbdfront.FailoverDevice {
+// remoteDevice opens a volume at primary and returns its failover device at gateway.
+func remoteDevice(t *testing.T, gateway, primary *server.Server, name string) *nbdfront.FailoverDevice {
 	create(t, gateway, name, "writeback")
 	dialNBD(t, primary, name)
 	dialNBD(t, gateway, name)
 	return gateway.NBD().FollowerOf(clienttest.MediumID(t, primary, name))
 }
 
-func TestFollowerRetries(t *testing.T) {
+func TestFailoverDeviceRetries(t *testing.T) {
 	tiertest.Standard(t)
 	t.Parallel()
 	first, second := servertest.Pair(t)
@@ -40,7 +40,7 @@ func TestFollowerRetries(t *testing.T) {
 	}
 
 	t.Run("not after a lost reply", func(t *testing.T) {
-		f := remoteFollower(t, first, second, "lost")
+		f := remoteDevice(t, first, second, "lost")
 		calls := 0
 		err := f.Change(ctx, func(at *nbdfront.Target) error {
 			if err := at.Write(ctx, nil, []byte("older"), 0, true); err != nil {
@@ -64,7 +64,7 @@ func TestFollowerRetries(t *testing.T) {
 		}
 	})
 	t.Run("after a refusal by a primary that has left", func(t *testing.T) {
-		f := remoteFollower(t, first, second, "late")
+		f := remoteDevice(t, first, second, "late")
 		moved := false
 		err := f.Change(ctx, func(at *nbdfront.Target) error {
 			if !moved {
@@ -79,7 +79,7 @@ func TestFollowerRetries(t *testing.T) {
 		read(t, f, "late")
 	})
 	t.Run("at the same primary when nothing was under way", func(t *testing.T) {
-		f := remoteFollower(t, first, second, "idle")
+		f := remoteDevice(t, first, second, "idle")
 		if err := f.Write(ctx, nil, []byte("kept"), 0, false); err != nil {
 			t.Fatal(err)
 		}
@@ -92,16 +92,16 @@ func TestFollowerRetries(t *testing.T) {
 		}
 	})
 	t.Run("without waiting for a successor of a primary that stays", func(t *testing.T) {
-		f := remoteFollower(t, first, second, "stays")
+		f := remoteDevice(t, first, second, "stays")
 		last := f.At.Load()
 		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 		defer cancel()
 		if at, err := f.Seek(ctx, last, nil); err != nil || at != last {
-			t.Errorf("the follower has left its primary: %v", err)
+			t.Errorf("the failover device has left its primary: %v", err)
 		}
 	})
 	t.Run("not when the primary has dropped another client's writes", func(t *testing.T) {
-		f := remoteFollower(t, first, second, "dropped")
+		f := remoteDevice(t, first, second, "dropped")
 		if err := dialNBD(t, second, "dropped").WriteAt(ctx, []byte("lost"), 0, false); err != nil {
 			t.Fatal(err)
 		}

@@ -119,7 +119,7 @@ func TestSwapDatabases(t *testing.T) {
 		dialDatabase(t, s, 1).want("old", "GET k")
 	}
 	spare.want("-ERR no such database", "SELECT db2@1")
-	spare.want("+OK", "SELECT db1@1") // versions go with the data
+	spare.want("+OK", "SELECT db1@1") // Versions are swapped with the data.
 	spare.want("old", "GET k")
 	if _, err := second.Control().CreateVersion(t.Context(), &atollv1.CreateVersionRequest{Media: []string{"db0"}}); err != nil {
 		t.Fatal(err)
@@ -263,7 +263,7 @@ func TestSwapLinearizable(t *testing.T) {
 		for n := range 3 {
 			r := dial(s, n)
 			clients.Go(func() {
-				for last := false; !last && !t.Failed(); time.Sleep(2 * time.Millisecond) { // each call makes the check longer
+				for last := false; !last && !t.Failed(); time.Sleep(2 * time.Millisecond) { // The pause keeps the history short enough to check.
 					last = stop.Load()
 					do(r, swapCall{command: []string{"INCR", "GET"}[rand.IntN(2)], db: n})
 				}
@@ -313,7 +313,7 @@ func TestSwapRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer local.Leave()
-	turn := local.Engine.(*db.DB).Enter() // as a script has it
+	turn := local.Engine.(*db.DB).Enter() // This locks the database as a script does.
 	endScript := sync.OnceFunc(func() { turn.Leave() })
 	defer endScript()
 	beside.send("SWAPDB 0 4")
