@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/attach"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/gateway/nbd"
+	"github.com/atollstore/atoll/internal/server/clienttest"
 )
 
 // attached is a cluster of two in which devices use gateway, and volumes open at primary.
@@ -41,19 +42,6 @@ func (a attached) open(t *testing.T, name string, o attach.Options) *attach.Volu
 		t.Fatal(err)
 	}
 	return v
-}
-
-// dial makes one connection of an attachment.
-func (a attached) dial(t *testing.T, s *Server, name string, at nbd.Attachment) (*nbd.Client, error) {
-	rec := catalogRecord(t, s, name)
-	if at.Volume == 0 {
-		at.Volume = rec.ID
-	}
-	c, err := nbd.Dial(t.Context(), s.nbd.URLs(rec, name, true)[0], nbd.DialOptions{Attachment: &at})
-	if err == nil {
-		t.Cleanup(func() { _ = c.Close() })
-	}
-	return c, err
 }
 
 func writeText(t *testing.T, v *attach.Volume, text string) {
@@ -94,7 +82,7 @@ func (a attached) testGenerations(t *testing.T, name string) {
 	var last *nbd.Client
 	for _, s := range []*Server{a.gateway, a.primary, a.gateway} {
 		at.Generation += 2
-		c, err := a.dial(t, s, name, at)
+		c, err := clienttest.DialAttachment(t, s, name, at)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -107,7 +95,7 @@ func (a attached) testGenerations(t *testing.T, name string) {
 		last = c
 	}
 	at.Generation--
-	_, err := a.dial(t, a.primary, name, at)
+	_, err := clienttest.DialAttachment(t, a.primary, name, at)
 	want(t, err, atoll.ErrConflict)
 	if err := errors.Join(last.Ping(t.Context()), last.WriteAt(t.Context(), []byte("new"), 0, true)); err != nil {
 		t.Error(err)
@@ -187,7 +175,7 @@ func (a attached) testBusy(t *testing.T, name string) {
 	if r, err := c.Volumes.FenceVolume(ctx, &atollv1.FenceVolumeRequest{Name: name}); err != nil || len(r.Fenced) != 1 {
 		t.Fatalf("fence: %v, %v", r, err)
 	}
-	_, err := a.dial(t, a.gateway, name, nbd.Attachment{ID: atoll.UUID{1}, Recorded: true})
+	_, err := clienttest.DialAttachment(t, a.gateway, name, nbd.Attachment{ID: atoll.UUID{1}, Recorded: true})
 	want(t, err, nbd.ErrDetached)
 	if err := errors.Join(destroy()...); err != nil {
 		t.Error(err)
@@ -247,7 +235,7 @@ func (a attached) testRefusals(t *testing.T, name string) {
 		t.Fatal(err)
 	}
 	create(t, a.gateway, name, "writeback")
-	_, err := a.dial(t, a.gateway, name, nbd.Attachment{Volume: old, ID: atoll.UUID{1}})
+	_, err := clienttest.DialAttachment(t, a.gateway, name, nbd.Attachment{Volume: old, ID: atoll.UUID{1}})
 	want(t, err, atoll.ErrNotExist)
 }
 

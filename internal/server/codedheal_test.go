@@ -6,7 +6,6 @@ import (
 	"github.com/atollstore/atoll/internal/api/atollv1"
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/export"
-	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -61,27 +60,4 @@ func TestLostShardsAreRebuilt(t *testing.T) {
 			return err == nil && st.NodesUp == 4
 		})
 	}
-}
-
-// shardNodes lists the members of copysets that hold coded segments of cold.
-func shardNodes(t *testing.T, s *Server) (ids []atoll.NodeID) {
-	t.Helper()
-	rec, err := naming.Find(t.Context(), s.cat, "cold")
-	if err != nil {
-		t.Fatal(err)
-	}
-	list, err := s.nodes.List(t.Context(), rec.ID)
-	if err != nil {
-		t.Fatal(err)
-	}
-	seen := map[atoll.NodeID]bool{}
-	for _, c := range list {
-		if _, coded, err := s.nodes.ShapeOf(t.Context(), c.Seg); err == nil && coded {
-			seen[c.Node] = true
-		}
-	}
-	for id := range seen {
-		ids = append(ids, id)
-	}
-	return ids
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/atollstore/atoll/internal/export"
 	"github.com/atollstore/atoll/internal/listen"
 	"github.com/atollstore/atoll/internal/member"
+	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/tiertest"
 )
 
@@ -131,9 +132,12 @@ func TestVolumesShareCloseReopen(t *testing.T) {
 	if one != two {
 		t.Error("two users have two devices")
 	}
-	if info, err := s.exports.Stat(t.Context(), ""); err != nil || info.Size != one.Size() {
-		t.Errorf("the empty name is not the only volume: %+v, %v", info, err)
+	unnamed := clienttest.DialNBD(t, s, "")
+	if unnamed.Size() != one.Size() {
+		t.Errorf("the empty name is not the only volume: %d bytes", unnamed.Size())
 	}
+	want(t, unnamed.Close(), nil)
+	eventually(t, "the client has left", func() bool { return len(s.exports.Connections()) == 0 })
 	fill(t, one, 4, false)
 	o := s.volumes.Handles()[0]
 	export.Release(one)

@@ -1,4 +1,4 @@
-package server
+package files_test
 
 import (
 	"bufio"
@@ -14,6 +14,8 @@ import (
 	"github.com/gorilla/websocket"
 	"golang.org/x/sys/unix"
 
+	"github.com/atollstore/atoll/internal/server"
+	"github.com/atollstore/atoll/internal/server/clienttest"
 	"github.com/atollstore/atoll/internal/tiertest"
 	"github.com/atollstore/atoll/mimei"
 )
@@ -25,12 +27,12 @@ type mortalClient struct {
 	socket *websocket.Conn
 }
 
-func dialMortal(t *testing.T, s *Server) *mortalClient {
+func dialMortal(t *testing.T, s *server.Server) *mortalClient {
 	dialer := &net.Dialer{KeepAlive: -1}
 	conn, err := dialer.Dial("tcp", s.APIAddr())
-	succeeds(t)(conn, err)
+	clienttest.Succeeds(t)(conn, err)
 	socket, _, err := (&websocket.Dialer{NetDial: dialer.Dial}).Dial("ws://"+s.APIAddr()+"/mimei/ws", nil)
-	succeeds(t)(socket, err)
+	clienttest.Succeeds(t)(socket, err)
 	c := &mortalClient{t, conn, socket}
 	t.Cleanup(c.close)
 	return c
@@ -43,19 +45,19 @@ func (c *mortalClient) die() {
 	dropAll := &unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}
 	for _, conn := range []net.Conn{c.conn, c.socket.NetConn()} {
 		raw, err := conn.(*net.TCPConn).SyscallConn()
-		succeeds(c.t)(raw, err)
-		succeeds(c.t)(nil, raw.Control(func(fd uintptr) {
+		clienttest.Succeeds(c.t)(raw, err)
+		clienttest.Succeeds(c.t)(nil, raw.Control(func(fd uintptr) {
 			err = unix.SetsockoptSockFprog(int(fd), unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, dropAll)
 		}))
 		if errors.Is(err, unix.EPERM) {
 			c.t.Skip("needs root")
 		}
-		succeeds(c.t)(nil, err)
+		clienttest.Succeeds(c.t)(nil, err)
 	}
 }
 
 func (c *mortalClient) lock(path string) (token string) {
-	ok := succeeds(c.t)
+	ok := clienttest.Succeeds(c.t)
 	r, err := http.NewRequest("LOCK", fmt.Sprint("http://", c.conn.RemoteAddr(), path), strings.NewReader(davLock))
 	ok(r, err)
 	r.SetBasicAuth("alice", "a")
@@ -70,7 +72,7 @@ func (c *mortalClient) lock(path string) (token string) {
 }
 
 func (c *mortalClient) call(name string, args ...any) {
-	succeeds(c.t)(nil, c.socket.WriteJSON(map[string]any{"id": 1, "call": name, "args": args}))
+	clienttest.Succeeds(c.t)(nil, c.socket.WriteJSON(map[string]any{"id": 1, "call": name, "args": args}))
 	var reply struct{ Error json.RawMessage }
 	if err := c.socket.ReadJSON(&reply); err != nil || reply.Error != nil {
 		c.t.Fatalf("%s: %s, %v", name, reply.Error, err)
@@ -81,23 +83,23 @@ func (c *mortalClient) call(name string, args ...any) {
 func TestDeadHTTPClientsBlockNobody(t *testing.T) {
 	tiertest.Extended(t)
 	t.Parallel()
-	a, ok := startApart(t), succeeds(t)
-	defer a.openShare(t).Leave()
-	live := dialMiMei(t, a.primary)
-	sid := loginMiMei(t, live)
+	a, ok := startCluster(t), clienttest.Succeeds(t)
+	defer a.openShare(t)()
+	live := clienttest.DialMiMei(t, a.primary)
+	sid := clienttest.LoginMiMei(t, live)
 	type holder struct {
 		fate, path, medium, handle string
-		primary                    *Server // primary has the database open.
+		primary                    *server.Server // primary has the database open.
 	}
 	var dead, alive []holder
 	// The dead come last, so the server has judged all the others when it has found them.
 	for _, fate := range []string{"idle", "closed", "reconnected", "dead"} {
-		for i, via := range []*Server{a.primary, a.gateway} {
+		for i, via := range []*server.Server{a.primary, a.gateway} {
 			name := fmt.Sprint(fate, i)
 			mid, err := live.MMCreate(sid, "", "", name, mimei.Database, 0)
 			ok(mid, err)
 			h := holder{fate: name, path: "/fs/hers/dav/" + name, medium: "mimei/" + mid, primary: via}
-			moveTo(t, a.primary, h.medium, via)
+			clienttest.Move(t, a.primary, h.medium, via)
 			h.handle, err = live.MMOpen(sid, mid, "")
 			ok(nil, err)
 			c := dialMortal(t, via)
@@ -120,18 +122,17 @@ func TestDeadHTTPClientsBlockNobody(t *testing.T) {
 		}
 	}
 	for _, h := range dead {
-		eventually(t, h.fate+": the lock ends", func() bool {
+		clienttest.Eventually(t, h.fate+": the lock ends", func() bool {
 			_, text := a.send(t, "alice", "PROPFIND", h.path, "", "Depth", "0")
 			return !strings.Contains(text, "opaquelocktoken")
 		})
 		a.expect(t, 204, "alice", "PUT", h.path, "")
-		rec, err := a.primary.cat.MediumByName(t.Context(), h.medium)
-		ok(rec, err)
-		eventually(t, h.fate+": the database is not in use", func() bool { return h.primary.volumes.CloseID(t.Context(), rec.ID) })
+		id := clienttest.MediumID(t, a.primary, h.medium)
+		clienttest.Eventually(t, h.fate+": the database is not in use", func() bool { return clienttest.CloseUnused(t, h.primary, id) })
 		if err := live.Commit(h.handle); !errors.Is(err, mimei.ErrConflict) {
 			t.Errorf("%s: Commit: %v", h.fate, err)
 		}
-		is(t, nil)(live.Get(h.handle, "k"))
+		clienttest.WantResult(t, nil)(live.Get(h.handle, "k"))
 	}
 	for _, h := range alive {
 		a.expect(t, 423, "alice", "PUT", h.path, "")
