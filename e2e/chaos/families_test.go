@@ -41,9 +41,11 @@ func TestFaultFamilies(t *testing.T) {
 		{"lose quorum", 5 * time.Second},
 		{"failing disk", 2 * time.Second},
 		{"flip bits", 0},
+		{"small media", 0},
 	}
 	d := newDrill(t, 1)
 	d.r.Think, d.load.MinRest = 100*time.Millisecond, 400*time.Millisecond // Faults, not load, are to cause the waits.
+	d.n.SmallMedia = 30
 	d.addRegisters(t, statusLimit)
 	if list := os.Getenv("CHAOS_FAULT"); list != "" {
 		steps, d.statusWait = nil, statusGoal

@@ -15,8 +15,8 @@ import (
 )
 
 // A relay and its server put messages of their own between those of FUSE: a request or an answer
-// with a reserved number, and JSON as its body. An older server answers them with ENOSYS, and an
-// older relay, which sends no hello, gets none.
+// with a reserved number, and JSON as its body. A server without them answers ENOSYS, and a
+// relay that sends no hello gets none.
 //
 //	relay: hello             after INIT: I can pause
 //	relay: resume, ticket    in the place of INIT
