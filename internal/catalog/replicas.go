@@ -34,11 +34,11 @@ func (st *State) SizeInUse(n int) bool {
 
 // DataShards returns the largest number of data shards among the codes whose copysets have
 // n members, 0 if there is no such code.
-func (st *State) DataShards(n int) (most int) {
+func (st *State) DataShards(n int) (largest int) {
 	for c := range st.Codes {
 		if c.Data+c.Parity == n {
-			most = max(most, c.Data)
+			largest = max(largest, c.Data)
 		}
 	}
-	return most
+	return largest
 }

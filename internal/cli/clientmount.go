@@ -172,7 +172,7 @@ func (a *App) resumeMount(ctx context.Context, req *atollv1.MountRequest, paused
 
 // dialMount asks the server to serve a mount. That is one for all users of the machine if root
 // makes it with an administrator's credential; otherwise guest is the only user.
-func (a *App) dialMount(ctx context.Context, c *api.Client, req *atollv1.MountRequest) (conn net.Conn, guest *fuse.Guest, err error) {
+func (a *App) dialMount(ctx context.Context, c *api.Client, req *atollv1.MountRequest) (conn net.Conn, guest *fuse.RemoteUser, err error) {
 	address := files.Address(req.Name, req.Path)
 	if a.nodeMount {
 		conn, err = c.Switch(ctx, address, files.NodeMountProtocol)
@@ -184,7 +184,7 @@ func (a *App) dialMount(ctx context.Context, c *api.Client, req *atollv1.MountRe
 			return conn, nil, denied
 		}
 	}
-	guest = &fuse.Guest{UID: uint32(os.Getuid()), GID: uint32(os.Getgid())}
+	guest = &fuse.RemoteUser{UID: uint32(os.Getuid()), GID: uint32(os.Getgid())}
 	conn, err = c.Switch(ctx, fmt.Sprintf("%s?uid=%d&gid=%d", address, guest.UID, guest.GID), files.UserMountProtocol)
 	if denied != nil && errors.Is(err, atoll.ErrUnsupported) { // an older server, which wants root's token
 		err = denied

@@ -124,11 +124,11 @@ func (c *controller) createEmpty(ctx context.Context, want claim) error {
 	if err := checkUse(kind, want.parameters, want.VolumeCapabilities); err != nil {
 		return err
 	}
-	var least int64
+	var minSize int64
 	if kind == driver.KindVolume {
-		least = minFormatSize(want.VolumeCapabilities)
+		minSize = minFormatSize(want.VolumeCapabilities)
 	}
-	size, err := chooseSize(want.CapacityRange, least, defaultSize)
+	size, err := chooseSize(want.CapacityRange, minSize, defaultSize)
 	if err != nil {
 		return err
 	}

@@ -23,30 +23,30 @@ const (
 
 // chooseSize returns the smallest whole number of blocks that is in the range and not below least.
 // If the range requires nothing, it aims at fallback.
-func chooseSize(r *spec.CapacityRange, least, fallback int64) (int64, error) {
+func chooseSize(r *spec.CapacityRange, minSize, fallback int64) (int64, error) {
 	required, limit := r.GetRequiredBytes(), r.GetLimitBytes()
 	if required < 0 || limit < 0 || limit > 0 && required > limit {
 		return 0, driver.Invalid("capacity range from %d to %d bytes: want a limit that is not less, and nothing negative", required, limit)
 	}
-	most := min(cmp.Or(limit, atoll.MaxVolumeSize), atoll.MaxVolumeSize) / atoll.BlockSize * atoll.BlockSize
-	size := max(cmp.Or(required, min(fallback, most)), least, atoll.MinVolumeSize)
-	if size > most {
-		return 0, status.Errorf(codes.OutOfRange, "the volume needs %d bytes, but can have at most %d, in blocks of %d", size, most, atoll.BlockSize)
+	maxSize := min(cmp.Or(limit, atoll.MaxVolumeSize), atoll.MaxVolumeSize) / atoll.BlockSize * atoll.BlockSize
+	size := max(cmp.Or(required, min(fallback, maxSize)), minSize, atoll.MinVolumeSize)
+	if size > maxSize {
+		return 0, status.Errorf(codes.OutOfRange, "the volume needs %d bytes, but can have at most %d, in blocks of %d", size, maxSize, atoll.BlockSize)
 	}
 	return (size + atoll.BlockSize - 1) / atoll.BlockSize * atoll.BlockSize, nil
 }
 
 // minFormatSize returns the least size of a volume that can be formatted as the capabilities ask.
-func minFormatSize(capabilities []*spec.VolumeCapability) (least int64) {
+func minFormatSize(capabilities []*spec.VolumeCapability) (minSize int64) {
 	for _, c := range capabilities {
 		if c.GetMount().GetFsType() == driver.XFS {
 			return minXFSSize
 		}
 		if c.GetMount() != nil {
-			least = minExt4Size
+			minSize = minExt4Size
 		}
 	}
-	return least
+	return minSize
 }
 
 func inRange(size int64, r *spec.CapacityRange) bool {

@@ -216,8 +216,8 @@ func TestSnapshotMetadata(t *testing.T) {
 	second := f.snapshot(id, "second")
 	f.write(id, 500<<10, 4096, 3)
 
-	allocated := func(snapshot string, offset int64, most int32) (string, error) {
-		return receive(must(f.GetMetadataAllocated(f.ctx, &spec.GetMetadataAllocatedRequest{SnapshotId: snapshot, StartingOffset: offset, MaxResults: most}))(t).Recv)
+	allocated := func(snapshot string, offset int64, maxSize int32) (string, error) {
+		return receive(must(f.GetMetadataAllocated(f.ctx, &spec.GetMetadataAllocatedRequest{SnapshotId: snapshot, StartingOffset: offset, MaxResults: maxSize}))(t).Recv)
 	}
 	delta := func(base, target string, offset int64) (string, error) {
 		return receive(must(f.GetMetadataDelta(f.ctx, &spec.GetMetadataDeltaRequest{BaseSnapshotId: base, TargetSnapshotId: target, StartingOffset: offset, MaxResults: 1}))(t).Recv)

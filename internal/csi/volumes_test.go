@@ -19,24 +19,24 @@ import (
 
 func TestChooseSize(t *testing.T) {
 	for _, c := range []struct {
-		required, limit, least, want int64
-		code                         codes.Code
+		required, limit, minSize, want int64
+		code                           codes.Code
 	}{
 		{want: defaultSize},
 		{required: 1, want: 4096},
 		{required: 1e9, want: 1000001536},
 		{limit: 10000, want: 8192},
-		{required: mib, least: minXFSSize, want: minXFSSize},
+		{required: mib, minSize: minXFSSize, want: minXFSSize},
 		{required: atoll.MaxVolumeSize, want: atoll.MaxVolumeSize},
 		{required: atoll.MaxVolumeSize + 1, code: codes.OutOfRange},
 		{required: 1<<63 - 1, limit: 1<<63 - 1, code: codes.OutOfRange},
 		{required: 4097, limit: 8191, code: codes.OutOfRange},
 		{limit: 100, code: codes.OutOfRange},
-		{required: mib, limit: mib, least: 2 * mib, code: codes.OutOfRange},
+		{required: mib, limit: mib, minSize: 2 * mib, code: codes.OutOfRange},
 		{required: 2 * mib, limit: mib, code: codes.InvalidArgument},
 		{required: -1, code: codes.InvalidArgument},
 	} {
-		got, err := chooseSize(&spec.CapacityRange{RequiredBytes: c.required, LimitBytes: c.limit}, c.least, defaultSize)
+		got, err := chooseSize(&spec.CapacityRange{RequiredBytes: c.required, LimitBytes: c.limit}, c.minSize, defaultSize)
 		if got != c.want || status.Code(err) != c.code {
 			t.Errorf("%+v: %d, %v", c, got, err)
 		}

@@ -24,8 +24,8 @@ const (
 	ExportProtocol = "atoll-db-export/1"
 )
 
-// Patience is how long the server waits for a client to send or take a frame.
-const Patience = 5 * time.Minute
+// IdleTimeout is how long the server waits for a client to send or take a frame.
+const IdleTimeout = 5 * time.Minute
 
 const maxPayload = 1 << 20
 
@@ -87,22 +87,22 @@ var ErrBroken = fmt.Errorf("the connection broke: %w", atoll.ErrUnreachable)
 
 // Conn is one side of a transfer. One goroutine may read while another writes.
 type Conn struct {
-	nc       net.Conn
-	in       *bufio.Reader
-	patience time.Duration
+	nc          net.Conn
+	in          *bufio.Reader
+	idleTimeout time.Duration
 
 	kind byte // kind is the type of the current frame, or 0 if there is none.
 	left int  // left counts the frame's unread payload bytes.
 }
 
 // NewConn speaks the protocol on a connection. A positive patience is the timeout of each read and write.
-func NewConn(nc net.Conn, patience time.Duration) *Conn {
-	return &Conn{nc: nc, in: bufio.NewReader(nc), patience: patience}
+func NewConn(nc net.Conn, idleTimeout time.Duration) *Conn {
+	return &Conn{nc: nc, in: bufio.NewReader(nc), idleTimeout: idleTimeout}
 }
 
 func (c *Conn) deadline(set func(time.Time) error) {
-	if c.patience > 0 {
-		_ = set(time.Now().Add(c.patience)) // a closed connection fails in the call that follows
+	if c.idleTimeout > 0 {
+		_ = set(time.Now().Add(c.idleTimeout)) // a closed connection fails in the call that follows
 	}
 }
 

@@ -50,13 +50,13 @@ type Inviter func(context.Context) (token string, err error)
 
 // Service answers the peers of one server, and finds that server's cluster.
 type Service struct {
-	opts     Options
-	listener net.Listener
-	lobby    *host.Lobby
-	isNew    atomic.Bool
-	invite   atomic.Pointer[Inviter]
-	cancel   context.CancelFunc
-	wg       sync.WaitGroup
+	opts       Options
+	listener   net.Listener
+	handshakes *host.Lobby
+	isNew      atomic.Bool
+	invite     atomic.Pointer[Inviter]
+	cancel     context.CancelFunc
+	wg         sync.WaitGroup
 }
 
 // Start begins to answer peers. At first the answer says that this server is not new and has no token.
@@ -69,7 +69,7 @@ func Start(o Options) (*Service, error) {
 		return nil, fmt.Errorf("listen for peers: %w", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &Service{opts: o, listener: l, lobby: host.NewLobby(maxHandshakes), cancel: cancel}
+	s := &Service{opts: o, listener: l, handshakes: host.NewLobby(maxHandshakes), cancel: cancel}
 	s.wg.Go(func() { s.accept(ctx) })
 	return s, nil
 }
@@ -94,7 +94,7 @@ func (s *Service) accept(ctx context.Context) {
 			}
 			continue
 		}
-		s.lobby.Enter(conn)
+		s.handshakes.Enter(conn)
 		s.wg.Go(func() {
 			if err := s.reply(ctx, conn); err != nil {
 				s.opts.Log.Debug("peer not answered", "peer", conn.RemoteAddr(), "err", err)
@@ -111,7 +111,7 @@ func (s *Service) reply(ctx context.Context, conn net.Conn) error {
 		GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return tlsConfig(s.opts.SecretFile) },
 	})
 	err := secure.Handshake()
-	s.lobby.Leave(conn)
+	s.handshakes.Leave(conn)
 	if err != nil {
 		return err
 	}

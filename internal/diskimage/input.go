@@ -35,8 +35,8 @@ type Input struct {
 // known size that is an io.ReaderAt must be at its start.
 func Unpack(r io.Reader, size int64) (*Input, error) { return unpack(r, size, maxLayers, false) }
 
-// unpack removes up to most layers of compression. More are an error, unless keepRest is set.
-func unpack(r io.Reader, size int64, most int, keepRest bool) (*Input, error) {
+// unpack removes up to limit layers of compression. More are an error, unless keepRest is set.
+func unpack(r io.Reader, size int64, limit int, keepRest bool) (*Input, error) {
 	in := &Input{Reader: r, Size: size}
 	if file, ok := r.(io.ReaderAt); ok && size >= 0 {
 		in.file = file
@@ -49,10 +49,10 @@ func unpack(r io.Reader, size int64, most int, keepRest bool) (*Input, error) {
 		}
 		c := detectCompression(in.head)
 		switch {
-		case c == "" || len(in.layers) == most && keepRest:
+		case c == "" || len(in.layers) == limit && keepRest:
 			return in, nil
-		case len(in.layers) == most:
-			return nil, fmt.Errorf("more than %d layers of compression: %w", most, atoll.ErrTooLarge)
+		case len(in.layers) == limit:
+			return nil, fmt.Errorf("more than %d layers of compression: %w", limit, atoll.ErrTooLarge)
 		case in.file != nil:
 			in.Reader = countingReader{r, &in.consumed}
 		}
@@ -87,16 +87,16 @@ func Open(r io.Reader, size int64, want Format) (*Input, error) {
 	if want.Literal() {
 		return &Input{Reader: r, Size: size, Format: want}, nil
 	}
-	most := maxLayers
+	limit := maxLayers
 	if want.Container == Raw {
-		most = 1
+		limit = 1
 	}
 	if file, ok := r.(io.ReaderAt); ok && size >= footerSize && want == (Format{}) {
 		if err := checkFooter(file, size); err != nil { // This comes first because a DMG may start like bzip2.
 			return nil, err
 		}
 	}
-	in, err := unpack(r, size, most, want.Container == Raw)
+	in, err := unpack(r, size, limit, want.Container == Raw)
 	if err != nil {
 		return nil, err
 	}

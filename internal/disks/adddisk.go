@@ -47,7 +47,7 @@ func (d *Set) Add(ctx context.Context, given string) (atoll.NodeID, error) {
 	if err != nil {
 		return 0, fmt.Errorf("disk %s: %w", path, err)
 	}
-	err = d.home.ChangeDisks(func(paths []string) []string {
+	err = d.dataDir.ChangeDisks(func(paths []string) []string {
 		if configured || slices.Contains(paths, path) {
 			return paths
 		}

@@ -50,7 +50,7 @@ type Set struct {
 	opts    Options
 	cat     *catalog.Catalog
 	nodes   *stream.Nodes
-	home    *member.Home
+	dataDir *member.Home
 	added   []string // These disks were added at run time, before this start.
 	session func() *catalog.Session
 	log     *slog.Logger
@@ -77,7 +77,7 @@ type Set struct {
 type Options struct {
 	Catalog *catalog.Catalog
 	Nodes   *stream.Nodes // Nodes is notified of the nodes in this process.
-	Home    *member.Home
+	DataDir *member.Home
 	Session func() *catalog.Session // Session returns the server's current session.
 	Cluster atoll.UUID
 	Addr    string // Addr is where other servers reach the nodes.
@@ -97,7 +97,7 @@ type Options struct {
 
 // New returns a set in which no disk is open.
 func New(o Options) *Set {
-	d := &Set{opts: o, cat: o.Catalog, nodes: o.Nodes, home: o.Home, added: o.Home.AddedDisks(), session: o.Session, log: o.Log, stopWatch: func() {}}
+	d := &Set{opts: o, cat: o.Catalog, nodes: o.Nodes, dataDir: o.DataDir, added: o.DataDir.AddedDisks(), session: o.Session, log: o.Log, stopWatch: func() {}}
 	d.mu.missing = map[string]Missing{}
 	d.mu.disks = map[atoll.NodeID]*Disk{}
 	d.mu.committers = map[uint64]*node.Committer{}
@@ -117,7 +117,7 @@ func (d *Set) OpenAll(ctx context.Context) (err error) {
 		seen[p] = true
 	}
 	d.reads = host.NewReads()
-	if d.History, err = loadDiskHistory(d.home.Path(DiskHistoryFile)); err != nil {
+	if d.History, err = loadDiskHistory(d.dataDir.Path(DiskHistoryFile)); err != nil {
 		return err
 	}
 	var blank []string
@@ -152,7 +152,7 @@ func (d *Set) onlyAdded(path string) bool {
 
 // forgetAdded removes an added disk from the list that the next start opens.
 func (d *Set) forgetAdded(path string) error {
-	return d.home.ChangeDisks(func(paths []string) []string {
+	return d.dataDir.ChangeDisks(func(paths []string) []string {
 		return slices.DeleteFunc(paths, func(q string) bool { return q == path })
 	})
 }
@@ -245,7 +245,7 @@ func (d *Set) registerOne(ctx context.Context, k *Disk) (err error) {
 	sess := d.session()
 	k.Record, err = d.cat.RegisterNode(ctx, sess, catalog.Node{
 		ID: k.id.Node, Disk: k.id.Disk, Incarnation: k.id.Incarnation, Addr: d.opts.Addr,
-		Member: d.home.ID(), Host: sess.Process().Host, Rack: d.opts.Rack, State: catalog.NodeActive,
+		Member: d.dataDir.ID(), Host: sess.Process().Host, Rack: d.opts.Rack, State: catalog.NodeActive,
 	})
 	return err
 }
@@ -627,7 +627,7 @@ func flip(f host.File, off int64) error {
 // AddDemo starts one more node in a directory beside the others.
 func (d *Set) AddDemo(ctx context.Context) (atoll.NodeID, string, error) {
 	for i := 1; i <= 64; i++ {
-		path := filepath.Join(d.home.Path("disks"), fmt.Sprint(i))
+		path := filepath.Join(d.dataDir.Path("disks"), fmt.Sprint(i))
 		if _, err := os.Stat(path); err == nil {
 			continue
 		}

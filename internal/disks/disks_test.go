@@ -54,14 +54,14 @@ func TestFirstReportIsRetried(t *testing.T) {
 	session, err := cat.OpenSession(ctx, catalog.Process{Host: "host"})
 	check(err)
 	defer session.Close(ctx)
-	home, err := member.OpenHome(ctx, &member.Config{Data: t.TempDir(), Roles: []string{member.ControllerRole}})
+	dataDir, err := member.OpenHome(ctx, &member.Config{Data: t.TempDir(), Roles: []string{member.ControllerRole}})
 	check(err)
-	defer home.Close()
+	defer dataDir.Close()
 	nodes := stream.NewNodes(stream.NodesOptions{Catalog: cat})
 	defer nodes.Close()
 
 	d := New(Options{
-		Catalog: cat, Nodes: nodes, Home: home, Session: func() *catalog.Session { return session }, Cluster: cluster.ID,
+		Catalog: cat, Nodes: nodes, DataDir: dataDir, Session: func() *catalog.Session { return session }, Cluster: cluster.ID,
 		Addr: "127.0.0.1:1", Paths: []string{t.TempDir()}, DiskLimit: 1 << 30, Memory: budget.New(1 << 30), Log: log,
 	})
 	defer d.Close()

@@ -95,7 +95,7 @@ func (d *Set) unaccounted(st *catalog.State, path string) bool {
 		}
 		// A restored server has a new identity, but its disks may be the old ones.
 		inherited := st.Restored != nil && !n.Up && n.Host == d.session().Process().Host && slices.Contains(d.opts.Configured, path)
-		if n.Member == d.home.ID() || inherited {
+		if n.Member == d.dataDir.ID() || inherited {
 			return true
 		}
 	}

@@ -32,11 +32,11 @@ const (
 	// immediately when the set of nodes that are up changes.
 	defectRetry    = 2 * time.Second
 	defectRetryMax = time.Minute
-	// doubtRetry replaces defectRetry for media whose last writes are unconfirmed: an attempt to open one
+	// unverifiedRetry replaces defectRetry for media whose last writes are unconfirmed: an attempt to open one
 	// gets in the way of an operator who is recovering it.
-	doubtRetry = 30 * time.Second
-	// defectVisit bounds how long the leader keeps a medium open for one repair.
-	defectVisit = 15 * time.Second
+	unverifiedRetry = 30 * time.Second
+	// defectTimeout bounds how long the leader keeps a medium open for one repair.
+	defectTimeout = 15 * time.Second
 )
 
 // knownDefects returns the defects of a state, corrected by what this server knows already.
@@ -162,7 +162,7 @@ func (t *defectMaintainer) step(ctx context.Context) {
 			r = backoff{pause: defectRetry}
 		}
 		if !known && !changed && key.Code == catalog.DefectInDoubt {
-			r = backoff{time.Now().Add(doubtRetry), doubtRetry}
+			r = backoff{time.Now().Add(unverifiedRetry), unverifiedRetry}
 		}
 		t.retry[key] = r
 	}
@@ -222,7 +222,7 @@ func (t *defectMaintainer) maintain(ctx context.Context, key catalog.DefectKey, 
 	if owner, err := s.volumes.PrimaryOf(ctx, rec.ID); err != nil || owner != nil || s.volumes.Has(rec.ID) || s.volumes.IsForced(rec.ID) {
 		return err // The medium's primary handles the defect.
 	}
-	return s.volumes.Borrow(ctx, rec, defectVisit, func(ctx context.Context, o *mediaset.Handle) error {
+	return s.volumes.Borrow(ctx, rec, defectTimeout, func(ctx context.Context, o *mediaset.Handle) error {
 		tick := time.NewTicker(250 * time.Millisecond)
 		defer tick.Stop()
 		for {

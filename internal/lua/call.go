@@ -13,7 +13,7 @@ func (s *State) Call(fn Value, args ...Value) Value {
 
 // call calls the function in a slot of the stack with the values above it. The results replace them.
 func (s *State) call(slot, wanted int) {
-	if s.nested++; s.nested >= maxNested+s.room {
+	if s.nested++; s.nested >= maxNested+s.extraDepth {
 		s.fail("C stack overflow")
 	}
 	s.Poll()
@@ -31,7 +31,7 @@ func (s *State) enter(slot, wanted int) bool {
 	if !ok {
 		fn = s.insertCallHandler(slot)
 	}
-	if len(t.frames) >= maxFrames+s.room {
+	if len(t.frames) >= maxFrames+s.extraDepth {
 		s.fail("stack overflow")
 	}
 	if len(t.frames) == cap(t.frames) {
@@ -138,9 +138,9 @@ func (s *State) protectedCall(slot int, handler *Value) bool {
 
 // handle calls an error handler, and calls it again for the errors that it raises itself.
 func (s *State) handle(handler, value Value) Value {
-	room, nested := s.room, s.nested
-	defer func() { s.room, s.nested = room, nested }()
-	for s.room = handlerRoom; s.nested < maxNested+handlerRoom && handler.Type() == TypeFunction; s.nested++ {
+	extra, nested := s.extraDepth, s.nested
+	defer func() { s.extraDepth, s.nested = extra, nested }()
+	for s.extraDepth = handlerReserve; s.nested < maxNested+handlerReserve && handler.Type() == TypeFunction; s.nested++ {
 		s.Push(value)
 		err := s.try(func() { value = s.Call(handler, value) })
 		if err == nil {

@@ -55,11 +55,11 @@ func configure(settings ...setting) Native {
 	}
 }
 
-func integerSetting(p *int, least, most int) setting {
+func integerSetting(p *int, lowest, limit int) setting {
 	return func(s *State, arg int) Value {
 		if !s.Arg(arg).IsNil() {
 			n := s.intArg(arg)
-			s.argCheck(least <= n && n <= most, 1, fmt.Sprintf("expected integer between %d and %d", least, most))
+			s.argCheck(lowest <= n && n <= limit, 1, fmt.Sprintf("expected integer between %d and %d", lowest, limit))
 			*p = n
 		}
 		return Int(*p)

@@ -11,8 +11,8 @@ const (
 	maxFrames = 20000
 	// maxNested limits calls that pass through Go: pcall, metamethods, callbacks and coroutines.
 	maxNested = 200
-	// handlerRoom is how far an error handler may exceed these two limits.
-	handlerRoom = 25
+	// handlerReserve is how far an error handler may exceed these two limits.
+	handlerReserve = 25
 	// maxResults limits the values that a library function returns.
 	maxResults = 1 << 20
 	// allResults asks a call for as many results as there are.
@@ -49,7 +49,7 @@ type State struct {
 	main       *thread
 	thread     *thread // thread is the running thread.
 	nested     int     // nested counts the active calls through Go.
-	room       int     // room is handlerRoom during an error handler, otherwise 0.
+	extraDepth int     // extraDepth is handlerReserve during an error handler, otherwise 0.
 	yielding   bool
 	lastID     uint32
 	aborted    error
@@ -135,7 +135,7 @@ func (s *State) reset() {
 	clear(t.stack)
 	clear(t.frames[:cap(t.frames)])
 	t.top, t.frames = 0, t.frames[:0]
-	s.thread, s.nested, s.room, s.held, s.retained = t, 0, 0, 0, 0
+	s.thread, s.nested, s.extraDepth, s.held, s.retained = t, 0, 0, 0, 0
 }
 
 // Poll lets the host pause or abort the script, if it has asked to.

@@ -64,8 +64,8 @@ func (t *Table) Freeze() {
 	}
 }
 
-// home returns the slot where the chain of a key begins.
-func (t *Table) home(key Value) int {
+// mainPosition returns the slot where the chain of a key begins.
+func (t *Table) mainPosition(key Value) int {
 	mask := uint32(len(t.slots) - 1)
 	switch k := key.ref.(type) {
 	case *str:
@@ -99,7 +99,7 @@ func (t *Table) find(key Value) int {
 	if key.IsNil() {
 		return -1
 	}
-	i := t.home(key)
+	i := t.mainPosition(key)
 	for i >= 0 && !rawEqual(key, t.slots[i].key) {
 		i = int(t.slots[i].next) - 1
 	}
@@ -184,8 +184,8 @@ func (t *Table) insert(key Value) *Value {
 	if len(t.slots) == 0 {
 		return nil
 	}
-	home := t.home(key)
-	occupant := &t.slots[home]
+	first := t.mainPosition(key)
+	occupant := &t.slots[first]
 	if occupant.value.IsNil() {
 		occupant.key = key
 		return &occupant.value
@@ -198,13 +198,13 @@ func (t *Table) insert(key Value) *Value {
 	}
 	t.free--
 	spare, link := &t.slots[t.free], int32(t.free+1)
-	before := t.home(occupant.key)
-	if before == home {
+	before := t.mainPosition(occupant.key)
+	if before == first {
 		*spare = slot{key: key, next: occupant.next}
 		occupant.next = link
 		return &spare.value
 	}
-	for int(t.slots[before].next)-1 != home {
+	for int(t.slots[before].next)-1 != first {
 		before = int(t.slots[before].next) - 1
 	}
 	t.slots[before].next = link

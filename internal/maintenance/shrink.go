@@ -136,8 +136,8 @@ func compacted(ctx context.Context, o *mediaset.Handle) (taken int64, done bool)
 // waitingMuch is how many bytes of sealed segments must wait for a checkpoint to justify one.
 const waitingMuch = 256 << 20
 
-// care opens a closed medium to compact it. more reports whether work remains.
-func (w *Worker) care(ctx context.Context, rec catalog.Medium) (more bool, err error) {
+// compactClosed opens a closed medium to compact it. more reports whether work remains.
+func (w *Worker) compactClosed(ctx context.Context, rec catalog.Medium) (more bool, err error) {
 	err = w.volumes.Borrow(ctx, rec, careTime, func(ctx context.Context, o *mediaset.Handle) error {
 		if o.Medium().Waiting() < waitingMuch && len(o.Medium().Victims(1)) == 0 {
 			return nil

@@ -195,7 +195,7 @@ func (t *Tender) CareFor(ctx context.Context, now time.Time, used float64) error
 		if n, err := t.w.volumes.PrimaryOf(ctx, m.ID); err != nil || n != nil {
 			continue // whoever has it open cares for it
 		}
-		more, err := t.w.care(ctx, m)
+		more, err := t.w.compactClosed(ctx, m)
 		if errors.Is(err, atoll.ErrBusy) || errors.Is(err, atoll.ErrNotExist) {
 			continue // somebody opened or removed it just now
 		}

@@ -114,10 +114,10 @@ func (o *Handle) mustStayOpen() bool {
 	return waiting || !o.medium.Serves()
 }
 
-// patience returns medium.Options.Patient. A file system waits out a loss of quorum, but
+// waitsForQuorum returns medium.Options.Patient. A file system waits out a loss of quorum, but
 // not the server's stop: one failed write would end its mounts, and with them what
 // programs have written and not synced.
-func (v *Set) patience(rec catalog.Medium) func() bool {
+func (v *Set) waitsForQuorum(rec catalog.Medium) func() bool {
 	if rec.Kind != catalog.KindFS {
 		return nil
 	}

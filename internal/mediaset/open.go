@@ -98,7 +98,7 @@ func (v *Set) load(o *Handle, rec catalog.Medium) {
 	}
 	if err == nil {
 		opts := v.MediumOptions()
-		opts.Force, opts.Patient = v.IsForced(rec.ID), v.patience(rec)
+		opts.Force, opts.Patient = v.IsForced(rec.ID), v.waitsForQuorum(rec)
 		opts.Trashed = rec.State == catalog.MediumTrashed // Lookups by name never return a trashed medium.
 		if m, err = medium.Open(ctx, opts, rec.ID); err == nil && !before.Process.IsZero() && !before.Clean {
 			v.note(ctx, catalog.Event{Kind: "medium", Text: "taken over from a primary whose lease had expired", Object: rec.Name, MediumKind: rec.Kind})

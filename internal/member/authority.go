@@ -139,7 +139,7 @@ func (s *Membership) authorityKey(ctx context.Context, hash string) (*pki.CA, er
 		if !slices.Contains(p.Roles, ControllerRole) || p.API == "" || p.ID == s.session().ID() {
 			continue
 		}
-		c, cerr := s.neighbours.Client(p.API)
+		c, cerr := s.peerClients.Client(p.API)
 		if cerr != nil {
 			return nil, cerr
 		}

@@ -49,8 +49,8 @@ func (s *Membership) BackupCluster(ctx context.Context, w io.Writer) error {
 	return k.Encode(w)
 }
 
-// RestoredHome creates the data directory of a new controller of the backup's cluster.
-func RestoredHome(cfg *Config, k *catalog.Backup) (*Home, error) {
+// RestoredDataDir creates the data directory of a new controller of the backup's cluster.
+func RestoredDataDir(cfg *Config, k *catalog.Backup) (*Home, error) {
 	if k.CAKey == "" {
 		return nil, api.WithHint(fmt.Errorf("this is an automatic backup, which lacks the CA's key: %w", atoll.ErrInvalid), `"atoll cluster recover" uses it on a surviving server`)
 	}

@@ -49,9 +49,9 @@ func (c *Config) Reach(addr string) string {
 
 // Options are what a membership needs.
 type Options struct {
-	Config *Config
-	Home   *Home
-	Peers  *Peers
+	Config  *Config
+	DataDir *Home
+	Peers   *Peers
 	// Session returns the server's present session, Leads whether it is the elected controller.
 	Session func() *catalog.Session
 	Leads   func() bool
@@ -76,17 +76,17 @@ type Options struct {
 // Membership is one server's part in a cluster: its connection to etcd, its role as a
 // controller, and its certificate. It serves the calls of the API about these.
 type Membership struct {
-	cfg        *Config
-	opts       Options
-	home       *Home
-	neighbours *Peers
-	office     *office
-	session    func() *catalog.Session
-	leads      func() bool
-	note       func(context.Context, catalog.Event)
-	fail       func(error)
-	wg         *sync.WaitGroup
-	log        *slog.Logger
+	cfg         *Config
+	opts        Options
+	home        *Home
+	peerClients *Peers
+	office      *office
+	session     func() *catalog.Session
+	leads       func() bool
+	note        func(context.Context, catalog.Event)
+	fail        func(error)
+	wg          *sync.WaitGroup
+	log         *slog.Logger
 
 	// The fields below are set during startup.
 	cat          *catalog.Catalog
@@ -99,7 +99,7 @@ type Membership struct {
 // New returns a membership that has not reached etcd yet.
 func New(o Options) *Membership {
 	return &Membership{
-		cfg: o.Config, opts: o, home: o.Home, neighbours: o.Peers, office: newOffice(), session: o.Session, leads: o.Leads,
+		cfg: o.Config, opts: o, home: o.DataDir, peerClients: o.Peers, office: newOffice(), session: o.Session, leads: o.Leads,
 		note: o.Note, fail: o.Fail, wg: o.Group, log: o.Log, stopPolling: func() {}, stopFallback: func() {},
 	}
 }

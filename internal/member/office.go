@@ -677,7 +677,7 @@ func (s *Membership) ask(p catalog.Process, do func(*api.Client) error) error {
 	if p.Member == s.home.ID() {
 		p.API = s.cfg.Listen // Behind NAT, a server may not reach its own advertised address.
 	}
-	c, err := s.neighbours.Client(p.API)
+	c, err := s.peerClients.Client(p.API)
 	if err != nil {
 		return err
 	}
@@ -694,7 +694,7 @@ func viaController[Q, R any](ctx context.Context, s *Membership, q *Q, of func(*
 		if !slices.Contains(p.Roles, ControllerRole) || p.API == "" || p.ID == s.session().ID() {
 			continue
 		}
-		c, cerr := s.neighbours.Client(p.API)
+		c, cerr := s.peerClients.Client(p.API)
 		if cerr != nil {
 			return nil, cerr
 		}

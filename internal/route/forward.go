@@ -47,7 +47,7 @@ func Forward[R, Q any](ctx context.Context, rt *Router, rec catalog.Medium, proc
 
 // PassTo is like Forward, but sends the call to the given server.
 func PassTo[R, Q any](ctx context.Context, rt *Router, n *Remote, rec catalog.Medium, procedure string, q *Q) (r *R, done bool, err error) {
-	release, err := rt.neighbours.Pace(ctx)
+	release, err := rt.peers.Pace(ctx)
 	if err != nil {
 		return nil, true, err
 	}

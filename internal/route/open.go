@@ -132,7 +132,7 @@ func (rt *Router) openAtPrimary(ctx context.Context, rec catalog.Medium, r Reque
 			return nil, remote, nil
 		}
 		if !placed && !rt.volumes.Has(rec.ID) {
-			if placed = true; rt.openElsewhere(ctx, rec.ID) {
+			if placed = true; rt.openAtLeastLoaded(ctx, rec.ID) {
 				continue
 			}
 		}
@@ -245,9 +245,9 @@ func (rt *Router) openVolume(ctx context.Context, rec catalog.Medium, version, i
 	return local, nil
 }
 
-// openElsewhere asks a less loaded server, if there is one, to open a medium that has no primary. It reports
+// openAtLeastLoaded asks a less loaded server, if there is one, to open a medium that has no primary. It reports
 // whether that server did.
-func (rt *Router) openElsewhere(ctx context.Context, id atoll.MediumID) bool {
+func (rt *Router) openAtLeastLoaded(ctx context.Context, id atoll.MediumID) bool {
 	st := rt.cat.State()
 	p := st.Processes[controller.Place(st, rt.session().ID())]
 	if p.ID == rt.session().ID() || p.API == "" {

@@ -31,17 +31,17 @@ type Options struct {
 
 // Router finds the primary of a medium and reaches it. Its methods may be called concurrently.
 type Router struct {
-	cat        *catalog.Catalog
-	volumes    *mediaset.Set
-	exports    *export.Service
-	neighbours *member.Peers
-	identity   *pki.Identity
-	session    func() *catalog.Session
-	note       func(context.Context, catalog.Event)
-	auth       *auth.Service
-	leases     *leases
-	links      linkTable
-	log        *slog.Logger
+	cat      *catalog.Catalog
+	volumes  *mediaset.Set
+	exports  *export.Service
+	peers    *member.Peers
+	identity *pki.Identity
+	session  func() *catalog.Session
+	note     func(context.Context, catalog.Event)
+	auth     *auth.Service
+	leases   *leases
+	links    linkTable
+	log      *slog.Logger
 
 	afterLookup func()
 }
@@ -49,7 +49,7 @@ type Router struct {
 // New returns a router. The caller closes it.
 func New(o Options) *Router {
 	return &Router{
-		cat: o.Catalog, volumes: o.Media, exports: o.Exports, neighbours: o.Peers, identity: o.Identity, session: o.Session, note: o.Note,
+		cat: o.Catalog, volumes: o.Media, exports: o.Exports, peers: o.Peers, identity: o.Identity, session: o.Session, note: o.Note,
 		auth: o.Auth, leases: newLeases(o.Catalog), log: o.Log, afterLookup: o.AfterLookup,
 	}
 }

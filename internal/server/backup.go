@@ -30,7 +30,7 @@ func Restore(ctx context.Context, cfg *Config, o Options, backup io.Reader) (tex
 	o.offline = true
 	s := newServer(cfg, o)
 	defer func() { err = errors.Join(err, s.Stop()) }()
-	if s.home, err = member.RestoredHome(s.self, k); err != nil {
+	if s.home, err = member.RestoredDataDir(s.self, k); err != nil {
 		return "", err
 	}
 	s.onStop(s.home.Close)

@@ -90,10 +90,10 @@ func createMarked(t *testing.T, s *Server, prefix, redundancy string) marked {
 	noError(t, dev.Write(t.Context(), nil, m.content("page"), 0, true))
 	content := m.content("file")
 	noError(t, files.At(client(t, s).Do, prefix+"fs").Put(t.Context(), string(m.texts[prefix+"file name"]), bytes.NewReader(content), int64(len(content)), files.Attrs{}))
-	stay, err := s.volumes.OpenEngineByName(t.Context(), catalog.KindDB, prefix+"db")
+	opened, err := s.volumes.OpenEngineByName(t.Context(), catalog.KindDB, prefix+"db")
 	noError(t, err)
-	defer stay.Leave()
-	noError(t, stay.Engine.(*db.DB).Update(t.Context(), func(tx *db.Tx) error {
+	defer opened.Leave()
+	noError(t, opened.Engine.(*db.DB).Update(t.Context(), func(tx *db.Tx) error {
 		tx.Set(m.texts[prefix+"key"], db.Raw(m.texts[prefix+"value"]), false)
 		return nil
 	}))
@@ -113,10 +113,10 @@ func (m marked) verify(t *testing.T, s *Server) {
 	if text := get(t, s, "/fs/"+m.prefix+"fs/"+string(m.texts[m.prefix+"file name"])); text != string(m.content("file")) {
 		t.Errorf("%sfs is wrong", m.prefix)
 	}
-	stay, err := s.volumes.OpenEngineByName(t.Context(), catalog.KindDB, m.prefix+"db")
+	opened, err := s.volumes.OpenEngineByName(t.Context(), catalog.KindDB, m.prefix+"db")
 	noError(t, err)
-	defer stay.Leave()
-	noError(t, stay.Engine.(*db.DB).View(t.Context(), func(tx *db.Tx) error {
+	defer opened.Leave()
+	noError(t, opened.Engine.(*db.DB).View(t.Context(), func(tx *db.Tx) error {
 		v, err := tx.Get(m.texts[m.prefix+"key"])
 		if !bytes.Equal(v.Text(), m.texts[m.prefix+"value"]) {
 			t.Errorf("%sdb has %q", m.prefix, v.Text())

@@ -153,13 +153,13 @@ func (m contested) importVolume(step func(int) error) error {
 	return err
 }
 
-// withEarlierVisit stands for a client that opened the medium before anybody took it.
-func (m contested) withEarlierVisit(fn func(*mediaset.EngineHandle) error) error {
+// withEarlierHandle stands for a client that opened the medium before anybody took it.
+func (m contested) withEarlierHandle(fn func(*mediaset.EngineHandle) error) error {
 	return m.withHandle(func(o *mediaset.Handle) error { return fn(&mediaset.EngineHandle{Open: o, Rec: m.rec}) })
 }
 
 func (m contested) importDatabase(step func(int) error) error {
-	return m.withEarlierVisit(func(h *mediaset.EngineHandle) error {
+	return m.withEarlierHandle(func(h *mediaset.EngineHandle) error {
 		_, err := ingest.ImportDatabase(m.Context(), h, func(d *db.DB) error {
 			return inSteps(step, func() error { _, err := m.accessDatabase(d, "new"); return err })
 		})
@@ -194,7 +194,7 @@ func (m contested) writePages(step func(int) error) error {
 
 func (m contested) lock(step func(int) error) error {
 	set := func(on bool) error {
-		return m.withEarlierVisit(func(h *mediaset.EngineHandle) error { return ingest.LockForImport(m.Context(), h, on) })
+		return m.withEarlierHandle(func(h *mediaset.EngineHandle) error { return ingest.LockForImport(m.Context(), h, on) })
 	}
 	if err := set(true); err != nil {
 		return err

@@ -57,12 +57,12 @@ func (r *importRig) medium(mark string, kind byte, fill func(cur string)) (mid, 
 func (r *importRig) importing(name string) func() bool {
 	rec, err := r.primary.cat.MediumByName(r.t.Context(), name)
 	succeeds(r.t)(rec, err)
-	stay, err := r.primary.volumes.OpenEngineByName(r.t.Context(), rec.Kind, name)
-	succeeds(r.t)(stay, err)
-	r.t.Cleanup(stay.Leave)
+	opened, err := r.primary.volumes.OpenEngineByName(r.t.Context(), rec.Kind, name)
+	succeeds(r.t)(opened, err)
+	r.t.Cleanup(opened.Leave)
 	return func() bool {
 		select {
-		case <-stay.Ended:
+		case <-opened.Ended:
 			return true
 		default:
 			return false
@@ -209,9 +209,9 @@ func TestInterruptedImportIsRolledBack(t *testing.T) {
 	s = start(t, cfg, Options{})
 	defer mustStop(t, s)
 	eventually(t, "unlocked", func() bool {
-		stay, err := s.volumes.OpenEngineByName(t.Context(), catalog.KindDB, name)
+		opened, err := s.volumes.OpenEngineByName(t.Context(), catalog.KindDB, name)
 		if err == nil {
-			stay.Leave()
+			opened.Leave()
 		}
 		return err == nil
 	})
@@ -222,10 +222,10 @@ func TestInterruptedImportIsRolledBack(t *testing.T) {
 
 // markImporting puts MiMei's database into the state that it has amid an import.
 func markImporting(t *testing.T, s *Server, mid string) {
-	stay, err := s.volumes.OpenEngineByName(t.Context(), catalog.KindDB, "mimei/.system")
-	succeeds(t)(stay, err)
-	defer stay.Leave()
-	succeeds(t)(nil, stay.Engine.(*db.DB).Update(t.Context(), func(tx *db.Tx) error {
+	opened, err := s.volumes.OpenEngineByName(t.Context(), catalog.KindDB, "mimei/.system")
+	succeeds(t)(opened, err)
+	defer opened.Leave()
+	succeeds(t)(nil, opened.Engine.(*db.DB).Update(t.Context(), func(tx *db.Tx) error {
 		v, err := tx.HGet([]byte("media"), []byte(mid))
 		succeeds(t)(v, err)
 		record, err := v.Any()

@@ -192,14 +192,14 @@ func (c *insight) lossOfAServer(t *testing.T) {
 		t.Errorf("replicas of the clone: %v", r.Nodes)
 	}
 	ok(first.control.CreateVolume(ctx, &atollv1.CreateVolumeRequest{Name: "files", Kind: "fs"}))
-	stay, err := c.servers[1].volumes.OpenEngineByName(ctx, catalog.KindFS, "files")
+	opened, err := c.servers[1].volumes.OpenEngineByName(ctx, catalog.KindFS, "files")
 	ok(nil, err)
-	files := stay.Engine.(*fs.FS).Attach(fs.ClientOptions{})
+	files := opened.Engine.(*fs.FS).Attach(fs.ClientOptions{})
 	if _, err := files.Lookup(fs.Root, "none"); err == nil {
 		t.Error("a new file system has a file")
 	}
 	files.Close()
-	stay.Leave()
+	opened.Leave()
 	complete := func(s *Server) func() bool {
 		return func() bool {
 			written, writes, commands, files := recorded(ctx, s)

@@ -21,12 +21,12 @@ func TestRawPages(t *testing.T) {
 	ctx, ok := t.Context(), succeeds(t)
 	s := start(t, testConfig(t, testDir(t)), Options{})
 	visit := func(name string, fn func(*fs.Client) error) error {
-		stay, err := s.volumes.OpenEngineByName(ctx, catalog.KindFS, name)
+		opened, err := s.volumes.OpenEngineByName(ctx, catalog.KindFS, name)
 		if err != nil {
 			return err
 		}
-		defer stay.Leave()
-		c := stay.Engine.(*fs.FS).Attach(fs.ClientOptions{})
+		defer opened.Leave()
+		c := opened.Engine.(*fs.FS).Attach(fs.ClientOptions{})
 		defer c.Close()
 		return fn(c)
 	}

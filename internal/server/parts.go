@@ -39,7 +39,7 @@ var _ api.Backend = (*control)(nil)
 func (s *Server) newMembership() {
 	s.neighbours = member.NewPeers(s.home.Identity)
 	s.membership = member.New(member.Options{
-		Config: s.self, Home: s.home, Peers: s.neighbours, Session: s.session, Leads: s.leads, Note: s.events.Note, Fail: s.fail,
+		Config: s.self, DataDir: s.home, Peers: s.neighbours, Session: s.session, Leads: s.leads, Note: s.events.Note, Fail: s.fail,
 		Rekey: func(ctx context.Context) error { return s.logins.Keys.Reload(ctx, s.cat) },
 		Group: &s.wg, Log: s.log, Metrics: s.metrics.catalog,
 		Demo: s.opts.Demo, Offline: s.opts.offline, Level: s.opts.level, EtcdQuota: s.opts.etcdQuota, RenewEvery: s.opts.renewLook,
@@ -48,7 +48,7 @@ func (s *Server) newMembership() {
 
 func (s *Server) newDisks() {
 	s.disks = disks.New(disks.Options{
-		Catalog: s.cat, Nodes: s.nodes, Home: s.home, Session: s.session, Cluster: s.cluster.ID, Addr: s.self.Reach(s.members.Addr()), Rack: s.cfg.Rack,
+		Catalog: s.cat, Nodes: s.nodes, DataDir: s.home, Session: s.session, Cluster: s.cluster.ID, Addr: s.self.Reach(s.members.Addr()), Rack: s.cfg.Rack,
 		Paths: s.cfg.disks(), Configured: s.cfg.Disks, DiskLimit: s.cfg.DiskLimit, Spare: s.cfg.Spare, Memory: s.memory, Faults: s.opts.Faults,
 		Background: s.users, Log: s.log, Metrics: s.metrics.node,
 	})

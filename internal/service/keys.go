@@ -50,15 +50,15 @@ func readDatabase[Q, R any](ctx context.Context, b *Backend, rec catalog.Medium,
 	if !spec.IsZero() {
 		_, version, _ = naming.SplitName(name)
 	}
-	stay, err := b.volumes.OpenEngine(ctx, rec, version)
+	opened, err := b.volumes.OpenEngine(ctx, rec, version)
 	if err == nil {
-		err = stay.LeaveIfLocked()
+		err = opened.LeaveIfLocked()
 	}
 	if err != nil {
 		return nil, err
 	}
-	defer stay.Leave()
-	d := stay.Engine.(*db.DB)
+	defer opened.Leave()
+	d := opened.Engine.(*db.DB)
 	err = d.View(ctx, func(tx *db.Tx) (err error) {
 		out, err = read(tx, d.Split(), q)
 		return err

@@ -49,8 +49,8 @@ func ReadToken(path string) (string, error) {
 // Password holds the possible readings of a password file. Quotes, spaces and "#" can be part of a password, so only
 // the server can decide which reading is right.
 type Password struct {
-	readings []string // There are one to three readings, the likeliest first.
-	doubt    string   // doubt explains why the file is ambiguous, for error messages.
+	readings  []string // There are one to three readings, the likeliest first.
+	ambiguity string   // ambiguity explains why the file is ambiguous, for error messages.
 }
 
 // ReadPassword reads a password file.
@@ -63,15 +63,15 @@ func ReadPassword(path string) (Password, error) {
 	text, err := Decode(data)
 	switch lines := contentLines(text); {
 	case err != nil:
-		p.doubt = path + ": it has NUL bytes; save it as UTF-8"
+		p.ambiguity = path + ": it has NUL bytes; save it as UTF-8"
 	case len(lines) == 0:
 		p.add(strings.TrimRight(text, "\n")) // The password may begin with "#".
-		p.doubt = path + ": it has only comments and blank lines"
+		p.ambiguity = path + ": it has only comments and blank lines"
 	case len(lines) == 1:
 		p.add(lines[0].text)
 		p.add(Value(lines[0].text))
 	default:
-		p.doubt = fmt.Sprintf("%s:%d: a second line of text after line %d; want one password, and # before comments", path, lines[1].number, lines[0].number)
+		p.ambiguity = fmt.Sprintf("%s:%d: a second line of text after line %d; want one password, and # before comments", path, lines[1].number, lines[0].number)
 	}
 	// The password may have been set from these very bytes.
 	p.add(strings.TrimRight(string(data), "\r\n"))
@@ -86,7 +86,7 @@ func (p *Password) add(reading string) {
 
 // Plain returns the likeliest reading, and whether the file is unambiguous.
 func (p Password) Plain() (password string, certain bool) {
-	return p.readings[0], len(p.readings) == 1 && p.doubt == ""
+	return p.readings[0], len(p.readings) == 1 && p.ambiguity == ""
 }
 
 // Has reports whether password is one of the readings.
@@ -100,8 +100,8 @@ func (p Password) Try(login func(password string) error) (password string, err e
 			return password, err
 		}
 	}
-	if p.doubt != "" {
-		err = fmt.Errorf("%s: %w", p.doubt, err)
+	if p.ambiguity != "" {
+		err = fmt.Errorf("%s: %w", p.ambiguity, err)
 	}
 	return password, err
 }

@@ -123,7 +123,7 @@ func TestDeadHTTPClientsBlockNobody(t *testing.T) {
 	}
 	for _, h := range dead {
 		clienttest.Eventually(t, h.fate+": the lock ends", func() bool {
-			_, text := a.send(t, "alice", "PROPFIND", h.path, "", "Depth", "0")
+			_, text := clienttest.Send(t, a.gateway, "alice", "PROPFIND", h.path, "", "Depth", "0")
 			return !strings.Contains(text, "opaquelocktoken")
 		})
 		a.expect(t, 204, "alice", "PUT", h.path, "")

@@ -28,8 +28,8 @@ func isUserMount(r *http.Request) bool {
 
 func isNodeMount(r *http.Request) bool { return r.Header.Get("Upgrade") == files.NodeMountProtocol }
 
-// guestOf returns who a mount of a user is for, and the owner of its session.
-func (f *Mounts) guestOf(r *http.Request, name string) (guest *fuse.Guest, owner string, err error) {
+// remoteUserOf returns who a mount of a user is for, and the owner of its session.
+func (f *Mounts) remoteUserOf(r *http.Request, name string) (remoteUser *fuse.RemoteUser, owner string, err error) {
 	caller := auth.Caller(r.Context())
 	if isNodeMount(r) {
 		if !caller.Admin {
@@ -43,20 +43,20 @@ func (f *Mounts) guestOf(r *http.Request, name string) (guest *fuse.Guest, owner
 			}
 		}
 		// A session without an owner has the same limit on paused mounts as an administrator's.
-		return &fuse.Guest{KeepOwners: true}, "", nil
+		return &fuse.RemoteUser{KeepOwners: true}, "", nil
 	}
 	uid, uerr := strconv.ParseUint(r.URL.Query().Get("uid"), 10, 32)
 	gid, gerr := strconv.ParseUint(r.URL.Query().Get("gid"), 10, 32)
 	if uerr != nil || gerr != nil {
 		return nil, "", fmt.Errorf("mount %s: want the numbers uid and gid in the query: %w", name, atoll.ErrInvalid)
 	}
-	return &fuse.Guest{UID: uint32(uid), GID: uint32(gid)}, "user " + caller.Name, nil
+	return &fuse.RemoteUser{UID: uint32(uid), GID: uint32(gid)}, "user " + caller.Name, nil
 }
 
 // openForUser opens a file system for a mount with the rights of the caller.
 func (f *Mounts) openForUser(r *http.Request, name, path string) (*route.Local, fuse.Options, error) {
-	guest, owner, err := f.guestOf(r, name)
-	o := fuse.Options{Name: name, Guest: guest, Owner: owner, Patient: isNodeMount(r), Log: f.log}
+	remoteUser, owner, err := f.remoteUserOf(r, name)
+	o := fuse.Options{Name: name, Guest: remoteUser, Owner: owner, Patient: isNodeMount(r), Log: f.log}
 	if err != nil {
 		return nil, o, err
 	}

@@ -128,7 +128,7 @@ func (s *Frontend) transfer(w http.ResponseWriter, r *http.Request) error {
 		return nil // The client is gone and cannot receive an error.
 	}
 	var result dbtransfer.Result
-	conn := dbtransfer.NewConn(nc, dbtransfer.Patience)
+	conn := dbtransfer.NewConn(nc, dbtransfer.IdleTimeout)
 	if protocol == dbtransfer.ImportProtocol {
 		result, err = s.importFiles(ctx, local, q, conn)
 	} else {

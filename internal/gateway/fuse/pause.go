@@ -54,7 +54,7 @@ type ticket struct {
 // check rejects a ticket that no responder can have written.
 func (t *ticket) check() error {
 	for _, p := range t.Waiters {
-		if len(p) < requestHeader || !mayPostpone(opcode(p)) || len(p) < int(guestRequestSize(opcode(p))) {
+		if len(p) < requestHeader || !mayPostpone(opcode(p)) || len(p) < int(userRequestSize(opcode(p))) {
 			return fmt.Errorf("ticket with a request that cannot wait: %w", atoll.ErrInvalid)
 		}
 	}

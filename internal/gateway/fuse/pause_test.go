@@ -166,7 +166,7 @@ func (s *script) says(line, want string) {
 func TestResume(t *testing.T) {
 	tiertest.Standard(t)
 	p := newPrimary(t)
-	mounts := []*moving{p.mount(false, Options{}), p.mount(false, Options{}), p.mount(true, Options{}), p.mount(true, Options{Guest: &Guest{}})}
+	mounts := []*moving{p.mount(false, Options{}), p.mount(false, Options{}), p.mount(true, Options{}), p.mount(true, Options{Guest: &RemoteUser{}})}
 	var shells []*script
 	for i, m := range mounts {
 		shells = append(shells, startScript(t, m.Dir()))
@@ -329,7 +329,7 @@ func TestGuestTickets(t *testing.T) {
 	} {
 		bad := *m.paused.ticket
 		change(&bad)
-		conn := p.dial(Options{Guest: &Guest{}, Owner: "user a"})
+		conn := p.dial(Options{Guest: &RemoteUser{}, Owner: "user a"})
 		if presentTicket(conn, &bad) == nil {
 			t.Errorf("resumed with %s", what)
 		}

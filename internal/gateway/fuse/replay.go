@@ -167,7 +167,7 @@ func refusal(err error) error {
 
 func (s *recovery) replay(request, before []byte) (answer []byte, err error) {
 	r, p, op := s.raw, slices.Clone(request), opcode(request) // The library modifies p.
-	if minSize := max(int(guestRequestSize(op)), requestHeader); len(p) < minSize || len(before) > 0 && len(before) < replyHeader ||
+	if minSize := max(int(userRequestSize(op)), requestHeader); len(p) < minSize || len(before) > 0 && len(before) < replyHeader ||
 		s.client.MaxLocks > 0 && hasExtensions(p) {
 		return nil, fmt.Errorf("request of %d bytes in a journal: %w", len(p), atoll.ErrInvalid)
 	}
@@ -378,7 +378,7 @@ func (c *remote) recover(p []byte) (err error) {
 	case err != nil:
 		return err
 	case m.Kind == kindHolds:
-		if maps.Copy(c.holds, m.Holds); len(c.holds) > maxHolds || c.guard != nil && len(c.holds) > maxGuestHolds {
+		if maps.Copy(c.holds, m.Holds); len(c.holds) > maxHolds || c.guard != nil && len(c.holds) > maxUserHolds {
 			return fmt.Errorf("its kernel has cached too many files: %w", ErrNotResumable)
 		}
 		return nil

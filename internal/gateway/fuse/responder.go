@@ -89,7 +89,7 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 		r.past = newPast(*o.Versions)
 	}
 	if o.Guest != nil {
-		r.maxLocks = maxGuestLocks
+		r.maxLocks = maxUserLocks
 	}
 	attached := make(chan struct{})
 	defer close(attached)
@@ -114,7 +114,7 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	}
 	var answers gofuse.RawFileSystem = fenced{r, o.fence}
 	if o.Guest != nil { // A guest's relay applies the fence.
-		answers = &guestFS{raw: r, owner: gofuse.Owner{Uid: o.Guest.UID, Gid: o.Guest.GID}, keepOwners: o.Guest.KeepOwners}
+		answers = &remoteUserFS{raw: r, owner: gofuse.Owner{Uid: o.Guest.UID, Gid: o.Guest.GID}, keepOwners: o.Guest.KeepOwners}
 	}
 	s.raw, s.library = r, gofuse.NewProtocolServer(answers, mountOptions(o, r.asks))
 	s.wg.Go(func() { r.tend(o.Timeout) })
@@ -192,7 +192,7 @@ func (s *responder) handle(p []byte) {
 	if op == opReadDirPlus {
 		like = opReadDir
 	}
-	if len(p) >= int(guestRequestSize(like)) {
+	if len(p) >= int(userRequestSize(like)) {
 		size = int(replySize(like, p))
 	}
 	switch {

@@ -23,9 +23,9 @@ const (
 	opIoctl     = 39
 )
 
-// guestRequestSize returns the minimum length of a request that a guest may send, with its header, or 0 for any other
+// userRequestSize returns the minimum length of a request that a guest may send, with its header, or 0 for any other
 // request.
-func guestRequestSize(op uint32) uintptr {
+func userRequestSize(op uint32) uintptr {
 	switch op {
 	case 1, 5, 6, 10, 11, 17, 24, 38: // LOOKUP, READLINK, SYMLINK, UNLINK, RMDIR, STATFS, REMOVEXATTR, DESTROY
 		return requestHeader
@@ -49,7 +49,7 @@ func guestRequestSize(op uint32) uintptr {
 	return 0
 }
 
-// replySize returns how large a buffer a request of at least guestRequestSize asks for.
+// replySize returns how large a buffer a request of at least userRequestSize asks for.
 func replySize(op uint32, p []byte) uint32 {
 	switch op {
 	case opRead, opReadDir:
@@ -78,7 +78,7 @@ type screen struct {
 }
 
 func newScreen() *screen {
-	return &screen{slots: make(chan struct{}, maxGuestRequests), ended: make(chan struct{}), pending: map[uint64]bool{}}
+	return &screen{slots: make(chan struct{}, maxUserRequests), ended: make(chan struct{}), pending: map[uint64]bool{}}
 }
 
 // admit waits until a request may go to the library. If it returns an errno, that is the answer instead. An error is
@@ -88,7 +88,7 @@ func (s *screen) admit(p []byte) (unix.Errno, error) {
 	bad := func(why string) (unix.Errno, error) {
 		return 0, fmt.Errorf("FUSE request %d of %d bytes %s: %w", op, len(p), why, atoll.ErrInvalid)
 	}
-	minSize, first := guestRequestSize(op), !s.started
+	minSize, first := userRequestSize(op), !s.started
 	s.started = true
 	switch {
 	case first != (op == opInit):

@@ -87,7 +87,7 @@ type far struct {
 	request  []byte
 	starts   []int        // where each command begins in request; each leads to a reply
 	ids      []int        // under which each is counted
-	failures []farFailure // that ask has met
+	failures []remoteFailure // that ask has met
 	skip     int          // of the replies, those at the beginning that nobody wants
 	answered int          // commands whose replies were passed on while those of others are still to come
 	multi    *multi       // the transaction with which request begins, up to EXEC; nil if with none
@@ -423,7 +423,7 @@ func (f *far) ask() (out []byte, done int, more bool, err error) {
 			return out[:n], i, false, nil
 		}
 		if out[from] == '-' {
-			f.failures = append(f.failures, farFailure{i, errorCode(string(out[from+1 : min(len(out), from+2+maxCodeBytes)]))})
+			f.failures = append(f.failures, remoteFailure{i, errorCode(string(out[from+1 : min(len(out), from+2+maxCodeBytes)]))})
 		}
 	}
 	return out, len(f.starts), false, nil

@@ -238,8 +238,8 @@ func (s *Server) countExpired(key string, o *opened) {
 	}
 }
 
-// farFailure is an error among the replies of another server.
-type farFailure struct {
+// remoteFailure is an error among the replies of another server.
+type remoteFailure struct {
 	at   int // at is the index of the failed command in the request.
 	code string
 }

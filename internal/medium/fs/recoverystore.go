@@ -86,7 +86,7 @@ func (f *FS) storeRecoveries(revoked *Client) error {
 	r := storedRecoveries{medium: f.opts.Medium, epoch: f.opts.Epoch}
 	for _, c := range f.recoveries.list {
 		s := c.session
-		r.list = append(r.list, storedRecovery{c.id, s.token.Load() * bit(c != revoked), c.HasLease(), s.diverged.Load(), s.owner, s.home, c.storedConflicts()})
+		r.list = append(r.list, storedRecovery{c.id, s.token.Load() * bit(c != revoked), c.HasLease(), s.diverged.Load(), s.owner, s.mountPoint, c.storedConflicts()})
 	}
 	b := f.index.batch()
 	if len(r.list) == 0 || f.recoveries.hidden {

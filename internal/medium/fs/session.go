@@ -65,9 +65,9 @@ type missedUnlock struct {
 // session stands between other clients and the callbacks of a client that can park.
 type session struct {
 	recoverable
-	owner  string
-	home   string                 // home is the mount point at which the session began.
-	recall atomic.Pointer[func()] // recall is nil while the session is suspended.
+	owner      string
+	mountPoint string                 // mountPoint is the mount point at which the session began.
+	recall     atomic.Pointer[func()] // recall is nil while the session is suspended.
 
 	mu     sync.RWMutex // mu is held for reading while notify runs.
 	notify func(Change) // notify is nil while the session is suspended.
@@ -91,7 +91,7 @@ func (c *Client) ID() uint64 { return c.id }
 
 // interpose puts a session between a new client and the others.
 func (c *Client) interpose(o SessionOptions) {
-	c.session = &session{owner: o.Owner, home: o.Place, place: o.Place, pause: o.Pause, notify: c.o.Notify, lock: c.o.Lock, missed: map[Change]struct{}{}}
+	c.session = &session{owner: o.Owner, mountPoint: o.Place, place: o.Place, pause: o.Pause, notify: c.o.Notify, lock: c.o.Lock, missed: map[Change]struct{}{}}
 	c.session.journal, c.session.disconnect = o.Journal, o.Disconnect
 	c.o.Notify, c.o.Lock = c.notifyOrKeep, c.lockOrKeep
 	c.recall = func() {

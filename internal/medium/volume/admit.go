@@ -200,17 +200,17 @@ func (v *Volume) isMetadata(ctx context.Context, off, n int64) bool {
 // half.
 func (v *Volume) overdraft(n int64) (floor int64) {
 	kept := atoll.ReservesFor(v.store.Room().Total)
-	most, free := (kept.Users-kept.Admitted)/4*3, min(v.free(0), 0)
+	limit, free := (kept.Users-kept.Admitted)/4*3, min(v.free(0), 0)
 	a, now := &v.admission, time.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if now.Sub(a.mu.drawn) > overdraftPause {
-		a.mu.floor = max((free-most)/2, -most)
+		a.mu.floor = max((free-limit)/2, -limit)
 		a.mu.share = free - a.mu.floor
 	}
 	a.mu.drawn = now
 	if a.mu.share -= n + 2*atoll.BlockSize; a.mu.share >= 0 { // The size includes the header and padding.
-		return -most
+		return -limit
 	}
 	return a.mu.floor
 }

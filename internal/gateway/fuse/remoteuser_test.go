@@ -18,14 +18,14 @@ import (
 	"github.com/atollstore/atoll/internal/medium/fs"
 )
 
-// serveGuest serves a guest at the other end of the returned connection. wait returns what
+// serveRemoteUser serves a remote user at the other end of the returned connection. wait returns what
 // Serve did.
-func serveGuest(t *testing.T, f *fs.FS) (conn net.Conn, wait func() error) {
+func serveRemoteUser(t *testing.T, f *fs.FS) (conn net.Conn, wait func() error) {
 	t.Helper()
-	return serveAs(t, f, &Guest{})
+	return serveAs(t, f, &RemoteUser{})
 }
 
-func serveAs(t *testing.T, f *fs.FS, guest *Guest) (conn net.Conn, wait func() error) {
+func serveAs(t *testing.T, f *fs.FS, remoteUser *RemoteUser) (conn net.Conn, wait func() error) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	no(t, err)
@@ -35,15 +35,15 @@ func serveAs(t *testing.T, f *fs.FS, guest *Guest) (conn net.Conn, wait func() e
 	server, err := l.Accept()
 	no(t, err)
 	done := make(chan error, 1)
-	go func() { done <- Serve(context.Background(), f, server, Options{Guest: guest}) }()
+	go func() { done <- Serve(context.Background(), f, server, Options{Guest: remoteUser}) }()
 	return conn, func() error { return <-done }
 }
 
-// The guest here is root on its machine, whose kernel lets every request through.
-func TestGuestGainsNoPrivileges(t *testing.T) {
+// The remote user here is root on its machine, whose kernel lets every request through.
+func TestRemoteUserGainsNoPrivileges(t *testing.T) {
 	f, near := mounted(t)
-	conn, wait := serveGuest(t, f)
-	m, err := Relay(conn, t.TempDir(), Options{Name: "guest", Guest: &Guest{}})
+	conn, wait := serveRemoteUser(t, f)
+	m, err := Relay(conn, t.TempDir(), Options{Name: "guest", Guest: &RemoteUser{}})
 	no(t, err)
 	defer func() { no(t, errors.Join(m.Abort(), wait())) }()
 	shell(t, near.Dir(), "mkdir d; chown 7:8 d; mknod dev c 1 3; for f in write cut zero copy; do echo 1 >$f; chmod 6755 $f; done")
@@ -114,8 +114,8 @@ func exchange(t *testing.T, conn net.Conn, p []byte) unix.Errno {
 	return unix.Errno(-int32(binary.NativeEndian.Uint32(head[4:])))
 }
 
-// A message that no kernel sends ends the guest's mount, with the reason.
-func TestGuestSendsNonsense(t *testing.T) {
+// A message that no kernel sends ends the remote user's mount, with the reason.
+func TestRemoteUserSendsNonsense(t *testing.T) {
 	f, _ := mounted(t)
 	hello := message(opInit, 2, 7, 31, 0, 0)
 	for what, p := range map[string][]byte{
@@ -126,7 +126,7 @@ func TestGuestSendsNonsense(t *testing.T) {
 		"an odd number": message(17, 5),
 		"half a header": append([]byte{20, 0, 0, 0, 17}, make([]byte, 15)...),
 	} {
-		conn, wait := serveGuest(t, f)
+		conn, wait := serveRemoteUser(t, f)
 		if got := [3]unix.Errno{exchange(t, conn, hello), exchange(t, conn, message(999, 2)), exchange(t, conn, message(17, 2))}; got != [3]unix.Errno{0, unix.ENOSYS, 0} {
 			t.Errorf("INIT, an unknown request and STATFS: %v", got)
 		}
@@ -140,17 +140,17 @@ func TestGuestSendsNonsense(t *testing.T) {
 }
 
 // A limited number of requests wait for a lock, and they end with their connection.
-func TestGuestWaitsForLocks(t *testing.T) {
+func TestRemoteUserWaitsForLocks(t *testing.T) {
 	f, _ := mounted(t)
 	c := f.Attach(fs.ClientOptions{})
 	defer c.Close()
 	a, err := c.Make(fs.Root, "a", fs.Make{Mode: 0o644})
 	no(t, err)
 	no(t, c.Lock(t.Context(), a.Ino, fs.Lock{Kind: fs.WriteLock}, nil))
-	conn, wait := serveGuest(t, f)
+	conn, wait := serveRemoteUser(t, f)
 	exchange(t, conn, message(opInit, 2, 7, 31, 0, 0))
 	var all []byte
-	for i := range uint64(maxGuestWaiters + 1) {
+	for i := range uint64(maxUserWaiters + 1) {
 		p := message(opWaitLock, 4+2*i, 0, 0, 0, 0, 0, 0, 0, 0, unix.F_WRLCK, 0, 0, 0)
 		binary.NativeEndian.PutUint64(p[16:], a.Ino)
 		all = append(all, p...)
@@ -162,11 +162,11 @@ func TestGuestWaitsForLocks(t *testing.T) {
 }
 
 // The bound on locks holds in versions, too.
-func TestGuestLocksInVersions(t *testing.T) {
+func TestRemoteUserLocksInVersions(t *testing.T) {
 	f, err := fs.Open(t.Context(), newVolume(t).Volume, fs.Options{})
 	no(t, err)
 	defer func() { no(t, f.Close(t.Context())) }()
-	s, err := newResponder(f, Options{far: true, Log: slog.New(slog.DiscardHandler), Timeout: time.Minute, Root: fs.Root, Guest: &Guest{}, Versions: &Versions{
+	s, err := newResponder(f, Options{far: true, Log: slog.New(slog.DiscardHandler), Timeout: time.Minute, Root: fs.Root, Guest: &RemoteUser{}, Versions: &Versions{
 		Find: func(string) (uint64, error) { return 1, nil },
 		Open: func(context.Context, uint64) (*fs.FS, func(), error) { return f, func() {}, nil },
 	}}, link{lock: newMirror("").lockFor}, nil)
@@ -175,8 +175,8 @@ func TestGuestLocksInVersions(t *testing.T) {
 	v, err := s.raw.version("one")
 	no(t, err)
 	defer v.done()
-	for i := range uint64(maxGuestLocks + 1) {
-		if err := v.c.Lock(t.Context(), fs.Root, fs.Lock{Owner: i, Kind: fs.ReadLock}, nil); (err == nil) != (i < maxGuestLocks) {
+	for i := range uint64(maxUserLocks + 1) {
+		if err := v.c.Lock(t.Context(), fs.Root, fs.Lock{Owner: i, Kind: fs.ReadLock}, nil); (err == nil) != (i < maxUserLocks) {
 			t.Fatalf("lock %d: %v", i, err)
 		}
 	}
@@ -200,9 +200,9 @@ func FuzzScreen(f *testing.F) {
 	})
 }
 
-func TestGuestKeepsOwners(t *testing.T) {
+func TestRemoteUserKeepsOwners(t *testing.T) {
 	f, near := mounted(t)
-	conn, wait := serveAs(t, f, &Guest{KeepOwners: true})
+	conn, wait := serveAs(t, f, &RemoteUser{KeepOwners: true})
 	m, err := Relay(conn, t.TempDir(), Options{Name: "node"})
 	no(t, err)
 	defer func() { no(t, errors.Join(m.Abort(), wait())) }()
