@@ -24,6 +24,7 @@ import (
 	"github.com/atollstore/atoll/internal/member"
 	"github.com/atollstore/atoll/internal/node"
 	"github.com/atollstore/atoll/internal/qos"
+	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/stream"
 	"github.com/atollstore/atoll/internal/wire"
 )
@@ -334,18 +335,11 @@ const ReportTimeout = 2 * time.Second
 // Report sends each node's report every second. A node that hangs does not hold
 // up those of others.
 func (d *Set) Report(ctx context.Context) {
-	t := time.NewTicker(time.Second)
-	defer t.Stop()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	var mu sync.Mutex
 	busy := map[atoll.NodeID]bool{}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
+	for range retry.Every(ctx, time.Second) {
 		for _, k := range d.List() {
 			id := k.Record.ID
 			mu.Lock()

@@ -13,6 +13,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/node"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // An unmounted disk looks like a new one: a missing or empty directory. Formatting it
@@ -128,14 +129,7 @@ func (d *Set) spelling(path string) (string, bool) {
 
 // watch stops the nodes whose directories vanish, and starts those that appear.
 func (d *Set) watch(ctx context.Context) {
-	tick := time.NewTicker(diskWatchEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range retry.Every(ctx, diskWatchEvery) {
 		for _, k := range d.List() {
 			if err := k.stamp.check(k.Path); err != nil {
 				d.drop(k, err)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // A dead machine is disconnected after 24 to 26 s. With the 3 s in which a mount may still reclaim
@@ -17,14 +18,8 @@ const (
 
 // disconnectDeadPeers ends the connections of dead clients and servers, until ctx ends.
 func (s *Set) disconnectDeadPeers(ctx context.Context) {
-	tick := time.NewTicker(deadPeerInterval)
-	defer tick.Stop()
-	for failed := false; ; {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
+	failed := false
+	for range retry.Every(ctx, deadPeerInterval) {
 		open := s.conns.snapshot() // A connection leaves the table as soon as it is disconnected.
 		peers, err := host.DisconnectDeadPeers(s.addresses(), deadPeerSilence)
 		if err != nil && !failed {

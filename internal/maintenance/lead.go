@@ -7,6 +7,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // leadEvery is how often the leader looks at the trash and the schedules.
@@ -16,17 +17,10 @@ const leadEvery = 2 * time.Second
 // harmless if two servers believe that they lead: each step is one transaction, or at worst creates an extra
 // version.
 func (w *Worker) lead(ctx context.Context) {
-	t := time.NewTicker(leadEvery)
-	defer t.Stop()
 	var scarcity Scarcity
 	var rewound time.Time
 	compare := &comparer{w: w}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
+	for range retry.Every(ctx, leadEvery) {
 		if err := catalog.CheckLevel(w.cat.State().Cluster, w.opts.Level); err != nil {
 			w.opts.Fail(err) // The format level was raised while this server was cut off.
 			return

@@ -10,6 +10,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // Media that nobody has open are looked after by the leader's tender: deleted
@@ -76,14 +77,7 @@ func (w *Worker) tend(ctx context.Context) {
 	defer wg.Wait() // tend returns only when ctx has ended
 	wg.Go(func() { w.opts.Quotas.ReportSpace(ctx) })
 	t := NewTender(w)
-	tick := time.NewTicker(tendEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range retry.Every(ctx, tendEvery) {
 		if !w.leads() {
 			t = NewTender(w)
 			w.opts.Quotas.SetClosedGarbage(0)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // maxParallelCloses is how many idle media are closed at a time.
@@ -118,17 +119,10 @@ func (v *Set) shut(o *Handle) error {
 
 // Run closes idle media and reopens failed ones, until ctx ends.
 func (v *Set) Run(ctx context.Context) {
-	t := time.NewTicker(IdleClose / 6)
-	defer t.Stop()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { v.supervise(ctx) })
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
+	for range retry.Every(ctx, IdleClose/6) {
 		v.closeAllIdle()
 	}
 }

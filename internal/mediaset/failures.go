@@ -14,6 +14,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/crypt"
 	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/stream"
 )
 
@@ -162,18 +163,11 @@ func (v *Set) noteEnd(o *Handle) {
 // supervise closes media that have failed, notes those that are stalled, and opens those
 // that are down, until ctx ends.
 func (v *Set) supervise(ctx context.Context) {
-	tick := time.NewTicker(superviseEvery)
-	defer tick.Stop()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	reopening := make(chan struct{}, 1)
 	var backlogs map[*Handle]backlog
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range retry.Every(ctx, superviseEvery) {
 		backlogs = v.inspect(backlogs, time.Now())
 		if down := v.failures.all(); len(down) > 0 && len(reopening) == 0 {
 			reopening <- struct{}{}

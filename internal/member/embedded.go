@@ -78,15 +78,8 @@ func (s *Membership) loadCatalog(ctx context.Context, kv kv.KV) (*catalog.Catalo
 // Promote makes full members of those controllers that joined and have caught
 // up.
 func (s *Membership) Promote(ctx context.Context) {
-	t := time.NewTicker(time.Second)
-	defer t.Stop()
 	var told *kv.EtcdServer
-	for {
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return
-		}
+	for range retry.Every(ctx, time.Second) {
 		etcd := s.office.member()
 		if etcd == nil {
 			continue

@@ -9,6 +9,7 @@ import (
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // A writer without space waits for what any medium of the cluster can free (E4). Open media
@@ -100,14 +101,8 @@ func (s *Service) ShortOfSpace() bool {
 
 // ReportSpace keeps the server's record up to date, and has idle media reclaim.
 func (s *Service) ReportSpace(ctx context.Context) {
-	tick := time.NewTicker(spaceEvery)
-	defer tick.Stop()
-	for last := time.Now(); ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	last := time.Now()
+	for range retry.Every(ctx, spaceEvery) {
 		s.pool.Maintain()
 		use, short := s.pool.Use(), s.ShortOfSpace()
 		now := catalog.ProcessSpace{Open: use.Open, Reclaimable: use.Reclaimable + s.space.closed.Load()}

@@ -2,6 +2,7 @@ package retry
 
 import (
 	"context"
+	"iter"
 	"time"
 )
 
@@ -16,6 +17,24 @@ func Sleep(ctx context.Context, d time.Duration) error {
 		}
 	}
 	return ctx.Err()
+}
+
+// Every yields the ticks of a time.Ticker until ctx ends.
+func Every(ctx context.Context, period time.Duration) iter.Seq[time.Time] {
+	return func(yield func(time.Time) bool) {
+		tick := time.NewTicker(period)
+		defer tick.Stop()
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case now := <-tick.C:
+				if !yield(now) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // Backoff is a sequence of pauses that double up to a limit. One goroutine at a time may use it.

@@ -31,3 +31,19 @@ func TestBackoff(t *testing.T) {
 		}
 	})
 }
+
+func TestEveryKeepsItsPace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 11*time.Second)
+		defer cancel()
+		begun := time.Now()
+		var ticks []float64
+		for range Every(ctx, 3*time.Second) {
+			ticks = append(ticks, time.Since(begun).Seconds())
+			time.Sleep(time.Second)
+		}
+		if want := []float64{3, 6, 9}; !slices.Equal(ticks, want) {
+			t.Errorf("ticks at %v s, want %v", ticks, want)
+		}
+	})
+}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // conn is one connection of a link, from before it is dialed until its last
@@ -239,16 +240,9 @@ func (c *conn) write(ctx context.Context) {
 // watch pings when nothing arrives, gives up a silent peer (L7), and ends
 // requests that are overdue.
 func (c *conn) watch(ctx context.Context) {
-	t := time.NewTicker(tick)
-	defer t.Stop()
 	var seen, total uint64
 	silent, unused := 0, 0
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
+	for range retry.Every(ctx, tick) {
 		if now := c.progress.Load(); now != seen {
 			seen, silent = now, 0
 		} else {

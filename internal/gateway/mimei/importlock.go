@@ -8,6 +8,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/medium/db"
+	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/mimei"
 )
 
@@ -97,14 +98,7 @@ func (s *Service) refuseImporting(mid string) error {
 
 // recoverImports unlocks the media whose imports were interrupted, until ctx ends.
 func (s *Service) recoverImports(ctx context.Context, anyLocked func() bool) {
-	t := time.NewTicker(recoverPeriod)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
+	for range retry.Every(ctx, recoverPeriod) {
 		if !s.Home() && (anyLocked == nil || !anyLocked()) {
 			continue
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/auth"
+	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/value"
 	"github.com/atollstore/atoll/mimei"
 )
@@ -118,14 +119,7 @@ func (s *Service) endSession(ctx context.Context, x *session) {
 
 // followUsers ends the sessions of users who have changed.
 func (s *Service) followUsers(ctx context.Context) {
-	t := time.NewTicker(usersPeriod)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
+	for range retry.Every(ctx, usersPeriod) {
 		if err := s.dismiss(ctx); err != nil && ctx.Err() == nil {
 			s.log.DebugContext(ctx, "users of sessions not looked at; trying again", "err", err)
 		}

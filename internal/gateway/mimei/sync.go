@@ -12,6 +12,7 @@ import (
 
 	"github.com/atollstore/atoll/internal/medium/db"
 	"github.com/atollstore/atoll/internal/pki"
+	"github.com/atollstore/atoll/internal/retry"
 	"github.com/atollstore/atoll/internal/value"
 	"github.com/atollstore/atoll/mimei"
 )
@@ -278,14 +279,7 @@ func (c calls) MMUnprovide(ctx context.Context, sid, mid string) (was bool, err 
 
 // follow fetches what is to be provided, as often as a period says.
 func (s *Service) follow(ctx context.Context, period time.Duration) {
-	t := time.NewTicker(period)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-		}
+	for range retry.Every(ctx, period) {
 		if !s.Home() {
 			continue // another server does
 		}

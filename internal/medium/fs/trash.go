@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/atollstore/atoll/internal/host"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // What is removed may be kept for a while in the directory .trash of the root, as JuiceFS
@@ -242,14 +243,7 @@ func (c *Client) PutBack(ctx context.Context, hour string) (back, left int, err 
 
 // janitor removes for good what was kept for long enough.
 func (f *FS) janitor() {
-	tick := time.NewTicker(time.Minute)
-	defer tick.Stop()
-	for {
-		select {
-		case <-f.ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range retry.Every(f.ctx, time.Minute) {
 		if err := f.expire(time.Now()); err != nil && f.ctx.Err() == nil {
 			f.log.Warn("trash of a file system not emptied; retrying", "err", err)
 		}

@@ -142,14 +142,7 @@ func (f *FS) writer() {
 
 // syncer makes durable what nobody syncs. While nothing changes it writes nothing.
 func (f *FS) syncer() {
-	tick := time.NewTicker(f.opts.WriteDelay)
-	defer tick.Stop()
-	for {
-		select {
-		case <-f.ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range retry.Every(f.ctx, f.opts.WriteDelay) {
 		if f.index.sync() != nil && f.Err() != nil {
 			return
 		}
