@@ -89,7 +89,7 @@ func (r *Runner) explain(j *job, result remote.CopyResult) {
 		j.note("resumed after %s", atoll.FormatSize(result.Resumed))
 	}
 	if result.Repaired > 0 {
-		j.note("sent %s again that the store had lost", atoll.FormatSize(result.Repaired))
+		j.note("sent %s again that the store had lost or archived", atoll.FormatSize(result.Repaired))
 	}
 }
 

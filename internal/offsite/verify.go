@@ -12,21 +12,23 @@ import (
 	"github.com/atollstore/atoll/internal/remote"
 )
 
-// verify checks copies. One that is damaged or gone stops counting as its medium's last good copy.
+// verify checks copies. One that is damaged, archived or gone stops counting as its medium's last good copy.
 func (r *Runner) verify(ctx context.Context, store *Store, j *job) error {
 	before := r.cat.State()
 	result, err := store.Verify(ctx, remote.VerifyOptions{Medium: j.Source, ID: j.CopyID, ReadData: j.ReadData, Progress: j.progress})
-	if err != nil && !errors.Is(err, atoll.ErrCorrupt) {
+	if err != nil && !errors.Is(err, atoll.ErrCorrupt) && len(result.Copies) == 0 {
 		return err
 	}
 	j.Bytes = result.Bytes
-	var damaged []Copy
+	var damaged, archived []Copy
 	for _, c := range result.Copies {
 		if c.Damaged {
 			damaged = append(damaged, describe(c))
+		} else if c.Archived {
+			archived = append(archived, describe(c))
 		}
 	}
-	lost, failure := Reconcile(ctx, r.cat, before, store)
+	lost, failure := Reconcile(ctx, r.cat, before, store, archived...)
 	switch {
 	case failure != nil:
 		return failure
@@ -41,6 +43,9 @@ func (r *Runner) verify(ctx context.Context, store *Store, j *job) error {
 	for _, c := range damaged[:min(len(damaged), maxNotes/2)] {
 		j.note("damaged: %s", c.Label())
 	}
+	for _, c := range archived[:min(len(archived), maxNotes/4)] {
+		j.note("archived: %s", c.Label())
+	}
 	for _, problem := range result.Problems {
 		j.note("%s", problem)
 	}
@@ -50,15 +55,19 @@ func (r *Runner) verify(ctx context.Context, store *Store, j *job) error {
 	return api.WithHint(err, fmt.Sprintf("a new copy sends the lost data again: %q", "atoll remote copy "+j.Remote+" NAME"))
 }
 
-// Reconcile finds the media whose last good copy, as recorded in st, is damaged or gone. It records
-// their newest intact copies instead, and returns their names.
-func Reconcile(ctx context.Context, cat *catalog.Catalog, st *catalog.State, store *Store) (names []string, err error) {
+// Reconcile finds the media whose last good copy, as recorded in st, is damaged, gone or among
+// archived. It records their newest intact copies instead, and returns their names.
+func Reconcile(ctx context.Context, cat *catalog.Catalog, st *catalog.State, store *Store, archived ...Copy) (names []string, err error) {
 	list, err := store.Listing(ctx, "")
 	if err != nil {
 		return nil, err
 	}
+	unusable := map[string]bool{}
+	for _, c := range archived {
+		unusable[c.ID] = true
+	}
 	intact, newest := map[string]bool{}, map[string]catalog.GoodCopy{}
-	for _, c := range list.where(func(c Copy) bool { return c.Restorable() == nil }) {
+	for _, c := range list.where(func(c Copy) bool { return c.Restorable() == nil && !unusable[c.ID] }) {
 		if intact[c.ID] = true; c.Time.After(newest[c.Medium].Time) {
 			newest[c.Medium] = c.good()
 		}

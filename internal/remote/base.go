@@ -2,6 +2,7 @@ package remote
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 
@@ -112,6 +113,10 @@ func (c *copier) checkBase(ctx context.Context) error {
 		})
 	}
 	err := c.findLost(ctx, c.medium, c.medium.under(packsPrefix), index, func(id packID) { c.badPacks[id] = true })
+	if errors.Is(err, objstore.ErrArchived) { // The base's index cannot be read, so everything is sent.
+		c.base, c.baseNewest, c.result.Base = storedCopy{}, false, ""
+		return nil
+	}
 	if damageOf(err) != nil {
 		if there, lookErr := c.exists(ctx, c.base.id.name(stageCopy)); lookErr == nil && !there {
 			return errBaseGone
@@ -131,7 +136,7 @@ func (c *copier) resumedPages(ctx context.Context) cursor {
 }
 
 // sessionPages reads the tables of a session's packs, which ascend with their numbers. Packs that
-// are damaged or marked so are left out, and so their pages are sent again.
+// are archived, damaged or marked so are left out, and so their pages are sent again.
 func (c *copier) sessionPages(ctx context.Context, session uint64) cursor {
 	var listed []generation
 	var after string
@@ -145,7 +150,7 @@ func (c *copier) sessionPages(ctx context.Context, session uint64) cursor {
 			}
 			if len(listed) == 0 && !done {
 				err := c.store.List(ctx, c.medium.sessionPrefix(session), after, func(o objstore.Object) bool {
-					if g, ok := c.medium.parseGeneration(o); ok && g.dropped == 0 {
+					if g, ok := c.medium.parseGeneration(o); ok && g.dropped == 0 && !g.Archived {
 						listed, after = append(listed, g), g.Name
 					}
 					return len(listed) < 250

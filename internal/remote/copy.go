@@ -212,7 +212,7 @@ func (c *copier) checkStored(ctx context.Context, sessions []uint64, own run, ru
 		}
 	}
 	if lost || damageOf(err) != nil {
-		return fmt.Errorf("objects that this copy has stored are gone or damaged; the next copy sends them again: %w", atoll.ErrConflict)
+		return fmt.Errorf("objects that this copy has stored are gone, damaged or archived; the next copy sends them again: %w", atoll.ErrConflict)
 	}
 	return err
 }

@@ -19,7 +19,8 @@ type listedPack struct {
 const anySize = -1
 
 // findLost calls lost, perhaps repeatedly, for each pack that an index needs and that is not listed
-// with its size under prefix. It reads the index once for every checkedPacks objects.
+// with its size under prefix, or is archived. It reads the index once for every
+// checkedPacks objects.
 func (r *Remote) findLost(ctx context.Context, m mediumDir, prefix string, index func() cursor, lost func(packID)) error {
 	var listed []listedPack
 	var after string
@@ -33,7 +34,10 @@ func (r *Remote) findLost(ctx context.Context, m mediumDir, prefix string, index
 			if b.final = len(listed) < r.checkedPacks || g.id == b.last; !b.final {
 				return false
 			}
-			if b.last = g.id; g.dropped == 0 {
+			if b.last = g.id; g.Archived {
+				return true
+			}
+			if g.dropped == 0 {
 				listed = append(listed, listedPack{g.id, g.Size})
 			} else if g.Size == int64(g.size) {
 				listed = append(listed, listedPack{g.id, anySize})

@@ -33,6 +33,8 @@ func (w *rewriter) tidy(ctx context.Context, use *packUse, listed []generation) 
 	switch {
 	case errors.Is(err, atoll.ErrNotExist): // Another prune was faster.
 		return nil
+	case errors.Is(err, objstore.ErrArchived): // The pack stays until none of it is used.
+		return nil
 	case errors.Is(err, atoll.ErrCorrupt):
 		// It is the copies' damage only if no other generation will do.
 		err = w.reader.read(ctx, id, use.slots, func([]piece) error { return nil })

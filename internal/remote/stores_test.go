@@ -3,6 +3,7 @@ package remote
 import (
 	"math/rand/v2"
 	"net/http"
+	"strings"
 	"sync"
 	"testing"
 
@@ -43,6 +44,13 @@ func TestS3(t *testing.T) {
 					t.Error("no fault was injected")
 				}
 			})
+			t.Run("object lock", func(t *testing.T) {
+				proxy := s3test.NewProxy(t, server)
+				proxy.SetObjectLock(true)
+				lifeCycle(t, proxy.Config(t))
+			})
+			t.Run("archived packs", func(t *testing.T) { archivedObjects(t, server, packsPrefix) })
+			t.Run("archived index", func(t *testing.T) { archivedObjects(t, server, indexPrefix) })
 			t.Run("flipped bits", func(t *testing.T) {
 				proxy, v := s3test.NewProxy(t, server), firstVersion(100)
 				r := create(t, must(objstore.Open(proxy.Config(t)))(t), testKey(t))
@@ -101,4 +109,29 @@ func lifeCycle(t *testing.T, c objstore.Config) {
 		}
 		return true
 	}))
+}
+
+// archivedObjects checks that archived objects count neither as good nor as damaged.
+func archivedObjects(t *testing.T, server *s3test.Server, prefix string) {
+	ctx, proxy, v := t.Context(), s3test.NewProxy(t, server), firstVersion(20)
+	config := proxy.Config(t)
+	r := create(t, must(objstore.Open(config))(t), testKey(t))
+	defer r.store.Close()
+	id := copyOf(t, r, v).ID
+	var name string
+	check(t, r.store.List(ctx, prefix, "", func(o objstore.Object) bool { name = o.Name; return false }))
+	proxy.Archive(config.Address, name, false)
+	for _, read := range []bool{false, true} {
+		result, err := r.Verify(ctx, VerifyOptions{ReadData: read})
+		wantError(t, err, objstore.ErrArchived)
+		if !result.Copies[0].Archived || !strings.Contains(result.Problems[0], name) {
+			t.Errorf("%s is not named: %+v", name, result)
+		}
+	}
+	wantError(t, restores(r, id, v), objstore.ErrArchived)
+	next := v.next(func(v *version) { v.write(0, 1) })
+	check(t, restores(r, copyOf(t, r, next).ID, next))
+	proxy.Archive(config.Address, name, true)
+	check(t, allRestore(r, v.history))
+	must(r.Verify(ctx, VerifyOptions{}))(t)
 }

@@ -71,6 +71,9 @@ type Copy struct {
 	// Damaged reports that the copy is known not to restore. If its own record is unreadable,
 	// only ID is set besides.
 	Damaged bool
+	// Archived reports that the copy needs objects that must first be retrieved from an archive.
+	// Only Verify sets it.
+	Archived bool
 }
 
 // Progress is how far an operation has come.
@@ -136,9 +139,9 @@ type VerifyOptions struct {
 
 // VerifyResult describes what Remote.Verify found.
 type VerifyResult struct {
-	// Copies are those that were checked; Copy.Damaged marks the ones that do not restore.
+	// Copies are those that were checked; Copy.Damaged and Copy.Archived mark the ones that do not restore.
 	Copies []Copy
-	// Problems describe the first hundred lost or damaged objects.
+	// Problems describe the first hundred lost, damaged or archived objects.
 	Problems []string
 	// Objects and Bytes count the data objects that the copies need.
 	Objects, Bytes int64

@@ -9,13 +9,15 @@ import (
 	"sync"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/remote/objstore"
 )
 
 const maxProblems = 100
 
 // Verify checks copies. If any is damaged it returns the result and ErrCorrupt, and notes the
 // damage in the store, so that the next Copy sends those data again. Notes on objects that it finds
-// sound again are removed.
+// sound again are removed. If copies only need archived objects, it returns the result and
+// objstore.ErrArchived. That is not noted as damage, because retention deletes damaged copies.
 func (r *Remote) Verify(ctx context.Context, o VerifyOptions) (VerifyResult, error) {
 	var copies []storedCopy
 	var err error
@@ -39,6 +41,9 @@ func (r *Remote) Verify(ctx context.Context, o VerifyOptions) (VerifyResult, err
 	if err != nil {
 		return VerifyResult{}, fmt.Errorf("verify copies: %w", err)
 	}
+	if v.damagedCopies == 0 && v.archivedCopies > 0 {
+		return v.result, fmt.Errorf("%d of %d copies need an object that cannot be read: %w", v.archivedCopies, len(v.result.Copies), objstore.ErrArchived)
+	}
 	if v.damagedCopies == 0 {
 		return v.result, nil
 	}
@@ -56,7 +61,7 @@ func (r *Remote) noteCopies(ctx context.Context, m mediumDir) error {
 	if err != nil {
 		return err
 	}
-	v := &verifier{Remote: r, progress: &meter{}}
+	v := &verifier{Remote: r, progress: &meter{}, damageOnly: true}
 	if err := v.verifyMedium(ctx, m, copies); err != nil {
 		return err
 	}
@@ -65,18 +70,21 @@ func (r *Remote) noteCopies(ctx context.Context, m mediumDir) error {
 
 type verifier struct {
 	*Remote
-	options       VerifyOptions
-	progress      *meter
-	result        VerifyResult
-	damagedCopies int
-	markErr       error
+	options        VerifyOptions
+	damageOnly     bool // damageOnly saves the request for each archived pack.
+	progress       *meter
+	result         VerifyResult
+	damagedCopies  int
+	archivedCopies int
+	markErr        error
 
 	// The fields below describe the medium that is being checked.
 	medium   mediumDir
 	noted    markers
 	reported markers
-	mu       sync.Mutex // mu guards the next two fields while packs are checked.
+	mu       sync.Mutex // mu guards the next three fields and result.Problems while packs are checked.
 	badPacks map[packID]*damageError
+	archived map[packID]bool
 	sound    []string // sound has the damage markers of objects that proved intact.
 }
 
@@ -85,15 +93,19 @@ func (v *verifier) verifyMedium(ctx context.Context, m mediumDir, copies []store
 	if v.noted, err = v.listMarkers(ctx, m.under(damagePrefix)); err != nil {
 		return err
 	}
-	badIndex := map[copyID]bool{}
+	v.archived = map[packID]bool{}
+	badIndex, archivedIndex := map[copyID]bool{}, map[copyID]bool{}
 	err = v.eachPackBatch(ctx, m, func(b *packBatch) error {
 		needed := usage{}
 		for _, c := range copies {
-			if c.record == nil {
+			if c.record == nil || archivedIndex[c.id] {
 				continue
 			}
 			if err := needed.addIndex(v.readData(ctx, m, c.record.Runs), b); damageOf(err) != nil {
 				badIndex[c.id] = true
+			} else if errors.Is(err, objstore.ErrArchived) {
+				archivedIndex[c.id] = true
+				v.addProblem(err.Error())
 			} else if err != nil {
 				return err
 			}
@@ -105,14 +117,21 @@ func (v *verifier) verifyMedium(ctx context.Context, m mediumDir, copies []store
 	}
 	for _, c := range copies {
 		var problems []*damageError
+		archived := archivedIndex[c.id]
+		suspect := badIndex[c.id] || len(v.badPacks) > 0 || len(v.archived) > 0
 		if c.record == nil {
 			problems = append(problems, &damageError{c.err, c.id.damage()})
-		} else if badIndex[c.id] || len(v.badPacks) > 0 {
-			if problems, err = v.problemsOf(ctx, c); err != nil {
+		} else if suspect && !archived {
+			if problems, archived, err = v.problemsOf(ctx, c); err != nil {
 				return err
 			}
 		}
-		if err := v.conclude(ctx, c, problems, badIndex[c.id]); err != nil {
+		if archived && len(problems) == 0 {
+			described := c.describe(v.noted)
+			described.Archived = true
+			v.result.Copies = append(v.result.Copies, described)
+			v.archivedCopies++
+		} else if err := v.conclude(ctx, c, problems, badIndex[c.id]); err != nil {
 			return err
 		}
 	}
@@ -137,13 +156,21 @@ func (v *verifier) checkPacks(ctx context.Context, b *packBatch, packs []*packUs
 		defer v.progress.add(Progress{Done: sizes[i]})
 		use := packs[i]
 		marker := v.medium.packDamage(use.pack.packID)
+		listed := b.packs[use.pack.packID]
+		var err error
 		// What looks wrong is read in any case: a prune may have replaced it, or someone put it back.
-		if !v.options.ReadData && b.hasWhole(use.pack) && !v.noted[marker] {
-			return nil
+		if v.options.ReadData || !b.hasWhole(use.pack) || v.noted[marker] {
+			err = reader.read(ctx, use.pack.packID, use.slots, func([]piece) error { return nil })
+		} else if newest := listed[len(listed)-1]; newest.Archived && !v.damageOnly {
+			_, err = v.exists(ctx, newest.Name) // A retrieved object keeps its storage class.
 		}
-		err := reader.read(ctx, use.pack.packID, use.slots, func([]piece) error { return nil })
 		v.mu.Lock()
 		defer v.mu.Unlock()
+		if errors.Is(err, objstore.ErrArchived) {
+			v.archived[use.pack.packID] = true
+			v.addProblem("archived object: " + v.medium.packName(use.pack.packID))
+			return nil
+		}
 		if d := damageOf(err); d != nil {
 			v.badPacks[use.pack.packID] = d
 			return nil
@@ -155,23 +182,29 @@ func (v *verifier) checkPacks(ctx context.Context, b *packBatch, packs []*packUs
 	})
 }
 
-// problemsOf returns the damaged objects that a copy needs.
-func (v *verifier) problemsOf(ctx context.Context, c storedCopy) ([]*damageError, error) {
+func (v *verifier) addProblem(text string) {
+	if len(v.result.Problems) < maxProblems {
+		v.result.Problems = append(v.result.Problems, text)
+	}
+}
+
+// problemsOf returns the damaged objects that a copy needs, and whether it needs archived packs.
+func (v *verifier) problemsOf(ctx context.Context, c storedCopy) (problems []*damageError, archived bool, err error) {
 	found := map[packID]bool{}
-	err := v.readData(ctx, v.medium, c.record.Runs).each(func(e extent) error {
+	err = v.readData(ctx, v.medium, c.record.Runs).each(func(e extent) error {
+		archived = archived || v.archived[e.pack.packID]
 		if v.badPacks[e.pack.packID] != nil {
 			found[e.pack.packID] = true
 		}
 		return nil
 	})
-	var problems []*damageError
 	if d := damageOf(err); d != nil {
 		problems, err = append(problems, d), nil
 	}
 	for _, id := range slices.SortedFunc(maps.Keys(found), packID.compare) {
 		problems = append(problems, v.badPacks[id])
 	}
-	return problems, err
+	return problems, archived, err
 }
 
 // conclude adds a copy to the result, and notes its problems in the store.
@@ -209,9 +242,7 @@ func (v *verifier) conclude(ctx context.Context, c storedCopy, problems []*damag
 		if !v.reported[d.marker] {
 			v.reported[d.marker] = true
 			names = append(names, d.marker)
-			if len(v.result.Problems) < maxProblems {
-				v.result.Problems = append(v.result.Problems, d.Error())
-			}
+			v.addProblem(d.Error())
 		}
 	}
 	if v.markErr == nil {

@@ -49,6 +49,8 @@ func classify(err error) (again bool, kind error) {
 	switch answer.Code {
 	case "NoSuchKey":
 		return false, atoll.ErrNotExist
+	case "InvalidObjectState":
+		return false, ErrArchived
 	case "QuotaExceeded", "XMinioStorageFull", "XMinioAdminBucketQuotaExceeded":
 		return false, atoll.ErrNoSpace
 	case "AuthorizationHeaderMalformed", "InvalidRegion", "ExpiredToken", "InvalidToken":

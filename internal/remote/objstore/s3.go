@@ -3,7 +3,9 @@ package objstore
 import (
 	"cmp"
 	"context"
+	"crypto/md5"
 	"crypto/sha256"
+	"encoding/base64"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -69,10 +71,12 @@ func (s *s3) Put(ctx context.Context, name string, data []byte) error {
 		return err
 	}
 	sum := sha256.Sum256(data) // The sum is signed, so the server refuses a body that changed in transit.
+	digest := md5.Sum(data)    // A bucket with Object Lock refuses uploads without Content-MD5.
+	contentMD5 := base64.StdEncoding.EncodeToString(digest[:])
 	return s.retry(ctx, "write", name, func() error {
 		body := &borrowedReader{data: data}
 		defer body.giveBack()
-		info, err := s.client.PutObject(ctx, s.bucket, s.prefix+name, body, int64(len(data)), "", hex.EncodeToString(sum[:]),
+		info, err := s.client.PutObject(ctx, s.bucket, s.prefix+name, body, int64(len(data)), contentMD5, hex.EncodeToString(sum[:]),
 			minio.PutObjectOptions{DisableContentSha256: true}) // The option only turns off the signature of each chunk.
 		if err == nil && info.ETag == "" {
 			return errors.New("the answer has no ETag, so it is not from an S3 server")
@@ -198,7 +202,8 @@ func (s *s3) list(ctx context.Context, prefix string, after *string, fn func(Obj
 			return errors.New("the store's listing is not in ascending order")
 		}
 		*after = name
-		if !fn(Object{Name: name, Size: info.Size, Modified: info.LastModified}) {
+		archived := info.StorageClass == "GLACIER" || info.StorageClass == "DEEP_ARCHIVE"
+		if !fn(Object{Name: name, Size: info.Size, Modified: info.LastModified, Archived: archived}) {
 			return nil
 		}
 	}

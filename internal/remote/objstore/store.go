@@ -2,7 +2,10 @@ package objstore
 
 import (
 	"context"
+	"fmt"
 	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
 )
 
 // Store is a flat set of named objects. Names are paths of letters, digits, "-" and ".". What a
@@ -32,7 +35,13 @@ type Object struct {
 	Size int64
 	// Modified is when it was stored, by the store's clock.
 	Modified time.Time
+	// Archived says that its storage class is an archive. Get then fails with ErrArchived, except
+	// while the store keeps a temporary readable copy.
+	Archived bool
 }
+
+// ErrArchived means that an object exists, but cannot be read until it is retrieved from an archive.
+var ErrArchived = fmt.Errorf("the object is archived; retrieve it with the store's own tools: %w", atoll.ErrIO)
 
 // Config says where a store is and how to reach it.
 type Config struct {

@@ -45,10 +45,12 @@ type Proxy struct {
 	// of the bodies that the server received and sent.
 	Requests, Injected, Uploaded, Downloaded atomic.Int64
 
-	server    *Server
-	transport *http.Transport
-	faults    atomic.Pointer[func(*http.Request) Fault]
-	pageSize  atomic.Int64
+	server     *Server
+	transport  *http.Transport
+	faults     atomic.Pointer[func(*http.Request) Fault]
+	pageSize   atomic.Int64
+	objectLock atomic.Bool
+	archive    sync.Map // archive maps the key of each archived object to whether it is retrieved.
 }
 
 // NewProxy runs a proxy until the test ends.
@@ -115,7 +117,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if fault != None {
 		p.Injected.Add(1)
 	}
-	if answerAlone(w, r, fault, p.server.AccessKey) {
+	if answerAlone(w, r, fault, p.server.AccessKey) || p.refuseAsAmazon(w, r) {
 		return
 	}
 	if fault == FlipRequest && len(body) > 0 {
@@ -127,6 +129,10 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if fault == FlipResponse && len(body) > 0 && resp.StatusCode < 300 && r.URL.RawQuery == "" {
 		body[len(body)/2] ^= 1
+	}
+	if r.URL.Query().Has("list-type") {
+		body = p.withStorageClasses(body)
+		resp.Header.Set("Content-Length", strconv.Itoa(len(body)))
 	}
 	maps.Copy(w.Header(), resp.Header)
 	w.WriteHeader(resp.StatusCode)
@@ -140,17 +146,13 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // answerAlone handles the faults in which the server has no part.
 func answerAlone(w http.ResponseWriter, r *http.Request, fault Fault, accessKey string) bool {
-	refuse := func(status int, code, message string) {
-		w.WriteHeader(status)
-		fmt.Fprintf(w, "<Error><Code>%s</Code><Message>%s</Message></Error>", code, message)
-	}
 	switch fault {
 	case Throttle:
-		refuse(http.StatusServiceUnavailable, "SlowDown", "too many requests")
+		refuse(w, http.StatusServiceUnavailable, "SlowDown", "too many requests")
 	case InternalError:
-		refuse(http.StatusInternalServerError, "InternalError", "injected")
+		refuse(w, http.StatusInternalServerError, "InternalError", "injected")
 	case Deny:
-		refuse(http.StatusForbidden, "AccessDenied", "not for "+accessKey)
+		refuse(w, http.StatusForbidden, "AccessDenied", "not for "+accessKey)
 	case WebPage:
 		fmt.Fprint(w, "<html><body>It works</body></html>")
 	case Stall:
@@ -185,4 +187,9 @@ func (p *Proxy) forward(r *http.Request, body []byte) (*http.Response, []byte, e
 	body, err = io.ReadAll(resp.Body)
 	p.Downloaded.Add(int64(len(body)))
 	return resp, body, err
+}
+
+func refuse(w http.ResponseWriter, status int, code, message string) {
+	w.WriteHeader(status)
+	fmt.Fprintf(w, "<Error><Code>%s</Code><Message>%s</Message></Error>", code, message)
 }
