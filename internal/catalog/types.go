@@ -340,6 +340,10 @@ type Medium struct {
 	// Plaintext says that a medium with a key may still have blocks from before it got one,
 	// its own or an ancestor's.
 	Plaintext bool `json:"plaintext,omitempty"`
+
+	// RestoredFrom is the source (CLUSTER/MEDIUM) of the copy that the medium was restored from.
+	// Older servers drop it, which only makes a later restore ask for an explicit source.
+	RestoredFrom string `json:"restoredFrom,omitempty"`
 }
 
 // Base returns the medium's first own ordinal.

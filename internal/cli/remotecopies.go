@@ -123,8 +123,9 @@ func (a *App) remoteCopies() *cobra.Command {
 		Use:   "copies REMOTE [NAME]",
 		Short: "List the copies in a store",
 		Long: `List the copies in a store, whichever cluster made them. DATA is what a restore
-writes, and SENT what the copy added to the store. Other commands take a copy as
-NAME@VERSION, or by its ID.`,
+writes, and SENT what the copy added to the store. SOURCE identifies the cluster
+and the medium, whatever its name. Other commands take a copy as NAME@VERSION,
+as SOURCE@VERSION, or by its ID.`,
 		Example:           "  atoll remote copies vault\n  atoll remote copies vault disk1 -o json",
 		Args:              cobra.RangeArgs(1, 2),
 		ValidArgsFunction: a.completeRemote(false),
@@ -158,13 +159,22 @@ func (a *App) printCopies(copies []*atollv1.Copy) {
 		if c.VersionName != "" {
 			name += " (" + c.VersionName + ")"
 		}
+		if c.MediumDeleted {
+			name += " (medium deleted)"
+		} else if c.CurrentName != "" && c.CurrentName != c.Name {
+			name += " (now " + c.CurrentName + ")"
+		}
+		source := "-"
+		if cluster, medium, known := strings.Cut(c.Source, "/"); known {
+			source = fmt.Sprintf("%.8s/%.8s", cluster, medium)
+		}
 		if c.Damaged {
 			name += " DAMAGED"
 		}
 		id := c.Id[strings.LastIndexByte(c.Id, '-')+1:]
-		rows[i] = []string{id[:min(len(id), 8)], orDash(c.Kind), made, a.Size(c.UsedBytes), a.Size(c.SentBytes), name}
+		rows[i] = []string{id[:min(len(id), 8)], orDash(c.Kind), made, a.Size(c.UsedBytes), a.Size(c.SentBytes), source, name}
 	}
-	a.Table([]string{"ID", "KIND", "TIME", ">DATA", ">SENT", "COPY"}, rows)
+	a.Table([]string{"ID", "KIND", "TIME", ">DATA", ">SENT", "SOURCE", "COPY"}, rows)
 }
 
 func (a *App) remoteVerify() *cobra.Command {
@@ -197,8 +207,11 @@ func (a *App) remoteRestore() *cobra.Command {
 		Use:   "restore REMOTE (NAME[@VERSION]|ID)... | --all",
 		Short: "Create media from copies in a store",
 		Long: `Create media from copies, with their kind, size, settings and owner. NAME alone
-is the newest copy of that name. --all restores the newest copy of every medium
-whose name is free here, so it can be run again. Nothing is overwritten.
+is the newest copy of the medium of that name. If it could mean several, the
+command lists their sources, which you can give instead. Nothing is overwritten.
+
+--all restores every medium under its last name, or says why not, and fails if
+one that was not deleted is missing. It can be run again.
 
 A medium refuses clients until it is whole. The servers do the work, and
 continue when this command or a server ends.`,
@@ -225,17 +238,36 @@ continue when this command or a server ends.`,
 				q.At = timestamppb.New(t)
 			}
 			return a.runRemoteTasks(cmd, func(ctx context.Context, c *api.Client) (*atollv1.RemoteTasks, error) {
+				if err := checkFromSupported(ctx, c, q); err != nil {
+					return nil, err
+				}
 				return c.Remotes.RestoreFromRemote(ctx, q)
 			})
 		},
 	}
 	f := cmd.Flags()
 	f.BoolVar(&q.All, "all", false, "restore every medium in the store")
+	f.StringVar(&q.Cluster, "from", "", "take only this cluster's copies: the first part of their SOURCE")
 	f.StringVar(&q.NewName, "as", "", "restore under this name")
 	f.StringVar(&at, "at", "", "ignore copies after this time, or of less than this age, such as 36h")
 	f.StringVar(&q.Redundancy, "redundancy", "", "replicas=N or ec=K+M; default: as the original")
 	taskFlags(cmd, &q.Rate)
 	return cmd
+}
+
+// checkFromSupported refuses --from at an older server, which would ignore it and restore other
+// clusters' media. Such a server lists copies without their current names.
+func checkFromSupported(ctx context.Context, c *api.Client, q *atollv1.RestoreFromRemoteRequest) error {
+	if q.Cluster == "" {
+		return nil
+	}
+	list, err := c.Remotes.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: q.Remote})
+	for _, listed := range list.GetCopies() {
+		if listed.Name != "" && listed.CurrentName == "" {
+			return fmt.Errorf("--from needs a newer server: %w", atoll.ErrUnsupported)
+		}
+	}
+	return err
 }
 
 func (a *App) remoteForget() *cobra.Command {

@@ -45,10 +45,21 @@ func (a *App) runRemoteTasks(cmd *cobra.Command, start func(context.Context, *ap
 			}
 		}
 		if started.Omitted > 0 {
-			failures = append(failures, fmt.Errorf("%s could not be restored: %w", plural(int(started.Omitted), "copy", "copies"), atoll.ErrCorrupt))
+			failures = append(failures, omittedError(started))
 		}
 		return errors.Join(append(failures, client.ShowList(&a.App, started, started.Tasks, func() {}))...)
 	})
+}
+
+// omittedError reports the media that a restore has left out.
+func omittedError(r *atollv1.RemoteTasks) error {
+	cause := atoll.ErrCorrupt // Older servers name no cause.
+	for _, kind := range atoll.Kinds() {
+		if api.KindName(kind) == r.OmittedCode {
+			cause = kind
+		}
+	}
+	return fmt.Errorf("%s could not be restored: %w", plural(int(r.Omitted), "copy", "copies"), cause)
 }
 
 func remoteTaskError(t *atollv1.Task) error {

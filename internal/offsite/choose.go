@@ -1,186 +1,250 @@
 package offsite
 
 import (
-	"cmp"
-	"context"
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/settings"
 )
 
-// minIDPrefix is how much of the last part of an ID, which is random, a user has to give.
-const minIDPrefix = 8
-
-// Listing holds copies of a store, sorted by name and then the oldest first.
-type Listing struct {
-	Remote string
-	Copies []Copy
+// Chooser decides which copies a restore takes. It does no I/O and reads no clock.
+type Chooser struct {
+	Listing
+	// Origins maps the names of this cluster's media to the sources that they were restored from, or to "".
+	Origins map[string]string
+	// At, unless it is zero, leaves out later versions. Now is the present time.
+	At, Now time.Time
 }
 
-// Listing returns the copies of one medium, as the store names it, or all for "".
-func (s *Store) Listing(ctx context.Context, source string) (Listing, error) {
-	stored, err := s.List(ctx, source)
+// One returns the copy that spec stands for, with the Location at which to restore it, and notes
+// for the user. A damaged copy is an error: whether an older one will do is for the user to say.
+func (ch Chooser) One(spec string) (_ Copy, notes []string, err error) {
+	name, _, versioned := strings.Cut(spec, "@")
+	media, byName, err := ch.lookup(name)
+	if byName {
+		media, err = ch.inScope(name, media)
+	}
+	if err == nil {
+		media, err = ch.atVersion(media, spec)
+	}
 	if err != nil {
-		return Listing{}, fmt.Errorf("list remote %q: %w", s.name, err)
+		return Copy{}, nil, err
 	}
-	copies := make([]Copy, len(stored))
-	for i, c := range stored {
-		copies[i] = describe(c)
+	early := ch.until(media)
+	if len(early) == 0 {
+		return Copy{}, nil, ch.tooEarly(fmt.Sprintf("copy of %q", spec), media)
 	}
-	slices.SortStableFunc(copies, func(a, b Copy) int { return cmp.Or(cmp.Compare(a.Meta.Name, b.Meta.Name), a.Time.Compare(b.Time)) })
-	return Listing{s.name, copies}, nil
+	h, err := ch.pick(name, early)
+	if err == nil {
+		err = ch.checkTimes(h)
+	}
+	if err != nil {
+		return Copy{}, nil, err
+	}
+	c := h.copies[len(h.copies)-1]
+	if intact, found := h.newestIntact(); found && (versioned || intact.Version == c.Version) {
+		c = intact // The version may have been copied twice.
+	}
+	if c.Location = c.Meta.location(); h.Name == name || h.Name == c.Meta.Name || h.hasSource(name) {
+		c.Location = h.Location
+	}
+	if clusterOf(h.source) != ch.cluster {
+		notes = append(notes, fmt.Sprintf("%s is from another cluster: %s", c.Label(), h.describe()))
+	} else if byName && !h.holds(name) {
+		notes = append(notes, fmt.Sprintf("%s is from %s", c.Label(), h.describe()))
+	}
+	return c, notes, ch.withListHint(c.Restorable())
 }
 
-func (l Listing) where(keep func(Copy) bool) []Copy {
-	return slices.DeleteFunc(slices.Clone(l.Copies), func(c Copy) bool { return !keep(c) })
+// holds reports whether a medium is live under a name.
+func (l Location) holds(name string) bool { return l.Name == name && !l.Deleted }
+
+func (ch Chooser) isLocal(h history) bool { return clusterOf(h.source) == ch.cluster }
+
+func severalClusters(media []history) bool {
+	return slices.ContainsFunc(media, func(h history) bool { return clusterOf(h.source) != clusterOf(media[0].source) })
 }
 
-// Until leaves out the versions that were made after a time.
-func (l Listing) Until(at time.Time) Listing {
-	return Listing{l.Remote, l.where(func(c Copy) bool { return !c.Time.After(at) })}
-}
-
-// Match returns the copies that NAME, NAME@VERSION, an ID or a source stands for, the oldest first. It
-// returns ErrNotExist if there are none.
-func (l Listing) Match(spec string) ([]Copy, error) {
-	name, version, versioned := strings.Cut(spec, "@")
-	found := l.where(func(c Copy) bool {
-		return c.Unreadable == nil && c.Meta.Name == name &&
-			(!versioned || version == strconv.FormatUint(c.Meta.Version, 10) || version != "" && version == c.Meta.VersionName)
-	})
-	if bySource := l.where(func(c Copy) bool { return c.Medium == spec && spec != "" }); len(bySource) > 0 {
-		slices.SortStableFunc(bySource, func(a, b Copy) int { return a.Time.Compare(b.Time) })
-		return bySource, nil
+// inScope decides which clusters a name refers to. If the medium of that name here is among media,
+// or was restored from one, those are this cluster and its origin. Otherwise there must be no choice.
+func (ch Chooser) inScope(name string, media []history) ([]history, error) {
+	origin, inUse := ch.Origins[name]
+	if slices.ContainsFunc(media, func(h history) bool { return ch.isLocal(h) && h.holds(name) || h.source == origin }) {
+		return filter(media, func(h history) bool { return ch.isLocal(h) || clusterOf(h.source) == clusterOf(origin) }), nil
 	}
-	if len(found) == 0 && len(spec) >= minIDPrefix {
-		found = l.where(func(c Copy) bool {
-			return c.ID == spec || strings.HasPrefix(c.ID[strings.LastIndexByte(c.ID, '-')+1:], spec)
-		})
-		if len(found) > 1 {
-			return nil, fmt.Errorf("%q is the beginning of %d IDs: %w", spec, len(found), atoll.ErrInvalid)
+	if severalClusters(media) {
+		return nil, ambiguous(name, media)
+	}
+	// In a cluster that uses the store itself, the user may believe that the medium here has copies.
+	unrelated := !ch.isLocal(media[0]) && clusterOf(media[0].source) != clusterOf(origin)
+	if inUse && unrelated && slices.ContainsFunc(ch.media, ch.isLocal) {
+		return nil, withSourceHint(fmt.Errorf("%q of this cluster has no copy, and %s is of another: %w", name, media[0].describe(), atoll.ErrInvalid))
+	}
+	return media, nil
+}
+
+// pick returns the only medium, or the only one that holds the name now or held it at ch.At.
+func (ch Chooser) pick(name string, media []history) (history, error) {
+	if slices.ContainsFunc(media, func(h history) bool { return ch.isLocal(h) && h.holds(name) }) {
+		media = filter(media, ch.isLocal)
+	}
+	if len(media) == 1 {
+		return media[0], nil
+	}
+	holders := filter(media, func(h history) bool { return h.holds(name) || ch.locationThen(h).holds(name) })
+	if len(holders) != 1 || severalClusters(media) {
+		return history{}, ambiguous(name, media)
+	}
+	return holders[0], nil
+}
+
+// until drops the copies that follow each medium's last one of ch.At or before.
+func (ch Chooser) until(media []history) (kept []history) {
+	if ch.At.IsZero() {
+		return media
+	}
+	for _, h := range media {
+		n := 0
+		for i, c := range h.copies {
+			// A copy without a readable time may be early enough if its predecessor is.
+			if !c.Time.After(ch.At) && (!c.Time.IsZero() || n == i) {
+				n = i + 1
+			}
+		}
+		if h.copies = h.copies[:n]; n > 0 {
+			kept = append(kept, h)
 		}
 	}
-	if len(found) == 0 {
-		return nil, l.withListHint(fmt.Errorf("copy of %q at remote %q: %w", spec, l.Remote, atoll.ErrNotExist))
-	}
-	if versioned && len(found) > 1 {
-		return nil, l.withListHint(fmt.Errorf("%d copies are called %s; name one by its ID: %w", len(found), spec, atoll.ErrInvalid))
-	}
-	return found, nil
+	return kept
 }
 
-// ToForget is Match for copies that are to be deleted. A name stands only for the copies of one
-// medium, and of the given cluster: others may share the store, and have the same names.
-func (l Listing) ToForget(spec string, cluster atoll.UUID) ([]Copy, error) {
-	found, err := l.Match(spec)
-	if name, _, _ := strings.Cut(spec, "@"); err != nil || found[0].Meta.Name != name {
-		return found, err
+// locationThen returns where a medium was at ch.At, given its copies until then.
+func (ch Chooser) locationThen(h history) Location {
+	if last := h.copies[len(h.copies)-1]; !ch.At.IsZero() && h.Time.After(ch.At) && last.Unreadable == nil {
+		return last.Meta.location()
 	}
-	if slices.ContainsFunc(found, func(c Copy) bool { return c.Medium != found[0].Medium || c.cluster() != cluster.String() }) {
-		return nil, withSourceHint(fmt.Errorf("%q stands for copies of several media or of another cluster (%s): %w", spec, sourcesOf(found), atoll.ErrInvalid))
-	}
-	return found, nil
+	return h.Location
 }
 
-func (c Copy) cluster() string {
-	cluster, _, _ := strings.Cut(c.Medium, "/")
-	return cluster
-}
-
-func sourcesOf(copies []Copy) string {
-	sources := map[string]bool{}
-	for _, c := range copies {
-		sources[c.Medium+" of "+c.Meta.Owner] = true
-	}
-	return strings.Join(slices.Sorted(maps.Keys(sources)), ", ")
-}
-
-func withSourceHint(err error) error {
-	return api.WithHint(err, "name one of these sources instead, or a copy's ID")
-}
-
-// ambiguous returns ErrInvalid unless chosen's medium has succeeded the others of its name: they had
-// the same owner, and those of other clusters were not copied after its first copy.
-func ambiguous(chosen Copy, sameName []Copy) error {
-	first := chosen.Time
-	for _, c := range sameName {
-		if c.Medium == chosen.Medium && c.Time.Before(first) {
-			first = c.Time
-		}
-	}
-	for _, c := range sameName {
-		if c.Medium != chosen.Medium && (c.Meta.Owner != chosen.Meta.Owner || c.cluster() != chosen.cluster() && c.Time.After(first)) {
-			return fmt.Errorf("several media are called %q (%s): %w", chosen.Meta.Name, sourcesOf(sameName), atoll.ErrInvalid)
+// checkTimes refuses a history in which an older version is dated after ch.At and a newer one
+// before, since either date may be wrong. A date in the future is known to be the wrong one.
+func (ch Chooser) checkTimes(h history) error {
+	for _, c := range h.copies {
+		future := c.Time.After(ch.Now) && !ch.At.After(ch.Now)
+		if !ch.At.IsZero() && c.Time.After(ch.At) && !future {
+			return ch.withListHint(fmt.Errorf("a clock was wrong: %s is dated after that time, and the newer %s before it; name a version: %w",
+				c.Label(), h.copies[len(h.copies)-1].Label(), atoll.ErrInvalid))
 		}
 	}
 	return nil
 }
 
-func (l Listing) withListHint(err error) error {
-	return api.WithHint(err, fmt.Sprintf("%q lists the copies", "atoll remote copies "+l.Remote))
+func (ch Chooser) tooEarly(what string, media []history) error {
+	dated := filter(copiesOf(media), func(c Copy) bool { return c.Time.After(ch.At) })
+	oldest := slices.MinFunc(dated, func(a, b Copy) int { return a.Time.Compare(b.Time) })
+	return ch.withListHint(fmt.Errorf("%s from %s or before (the oldest is %s, from %s): %w",
+		what, ch.At.UTC().Format(time.RFC3339), oldest.Label(), oldest.Time.UTC().Format(time.RFC3339), atoll.ErrNotExist))
 }
 
-// Newest returns the newest copy that spec stands for. A damaged one is an error: whether an older
-// one will do is for the user to say.
-func (l Listing) Newest(spec string) (Copy, error) {
-	found, err := l.Match(spec)
-	if err != nil {
-		return Copy{}, err
+func (h history) newestIntact() (Copy, bool) {
+	for _, c := range slices.Backward(h.copies) {
+		if c.Restorable() == nil {
+			return c, true
+		}
 	}
-	newest := found[len(found)-1]
-	if err := ambiguous(newest, found); err != nil {
-		return Copy{}, withSourceHint(err)
-	}
-	return newest, l.withListHint(newest.Restorable())
+	return Copy{}, false
 }
 
-// NewestOfAll returns the newest intact copy of each medium. Of media that had the same name it
-// takes the successor of the others. omitted describes newer copies that are damaged, and names
-// that are ambiguous; notes what else a user should know.
-func (l Listing) NewestOfAll() (copies []Copy, omitted, notes []string) {
-	bySource := map[string]Copy{}
-	for _, c := range l.Copies {
-		if other, is := bySource[c.Medium]; c.Restorable() == nil && (!is || c.Time.After(other.Time)) {
-			bySource[c.Medium] = c
-		}
+// Plan accounts for every medium in a store.
+type Plan struct {
+	// Copies are to be restored at their Locations. Those of live media come first.
+	Copies []Copy
+	// Missing has an error for each live medium whose newest copy is not restored.
+	Missing []error
+	// Notes name the other media that are left out, and what else a user should know.
+	Notes []string
+}
+
+// LeaveOut records why the medium at a location is not restored from its newest copy.
+func (p *Plan) LeaveOut(l Location, why error) {
+	if l.Deleted {
+		p.Notes = append(p.Notes, fmt.Sprintf("passed over: %v", why))
+	} else {
+		p.Missing = append(p.Missing, why)
 	}
-	byName := map[string]Copy{}
-	for _, source := range slices.Sorted(maps.Keys(bySource)) {
-		c := bySource[source]
-		if other, is := byName[c.Meta.Name]; !is || c.Time.After(other.Time) {
-			byName[c.Meta.Name] = c
-		}
+}
+
+// All plans the restore of each medium's newest intact copy, under its last known name.
+func (ch Chooser) All() (p Plan, err error) {
+	if len(ch.media) == 0 {
+		return p, fmt.Errorf("remote %q has no copies to restore: %w", ch.remote, atoll.ErrNotExist)
 	}
-	for _, c := range l.Copies {
-		if err := c.Restorable(); err != nil && (c.Unreadable != nil || c.Time.After(byName[c.Meta.Name].Time)) {
-			omitted = append(omitted, "left out: "+err.Error())
-		}
+	if len(ch.until(ch.media)) == 0 {
+		return p, ch.tooEarly("copy", ch.media)
 	}
-	rivals := map[string][]Copy{} // The key is the latest name of the copies' medium.
-	for _, c := range l.Copies {
-		if last, is := bySource[c.Medium]; is && c.Unreadable == nil {
-			rivals[last.Meta.Name] = append(rivals[last.Meta.Name], c)
+	byName, present := map[string][]history{}, map[string]bool{}
+	for _, whole := range ch.media {
+		early := ch.until([]history{whole})
+		if len(early) == 0 {
+			p.Notes = append(p.Notes, fmt.Sprintf("passed over: %s has only later copies", whole.describe()))
+			continue
+		}
+		h := early[0]
+		h.Location = ch.locationThen(h)
+		switch {
+		case h.Name == "" || h.source == "":
+			p.LeaveOut(h.Location, h.copies[0].Restorable())
+		case ch.Origins[h.Name] == h.source || ch.isLocal(h) && whole.holds(h.Name):
+			present[h.Name] = true
+			p.Notes = append(p.Notes, fmt.Sprintf("%s is left as it is: it is here already", h.describe()))
+			if err := h.copies[len(h.copies)-1].Restorable(); err != nil {
+				p.LeaveOut(h.Location, err)
+			}
+		default:
+			byName[h.Name] = append(byName[h.Name], h)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		c := byName[name]
-		if err := ambiguous(c, rivals[name]); err != nil {
-			omitted = append(omitted, fmt.Sprintf("left out: %v; restore one by its source", err))
-			continue
-		}
-		if others := slices.DeleteFunc(rivals[name], func(other Copy) bool { return other.Medium == c.Medium }); len(others) > 0 {
-			notes = append(notes, fmt.Sprintf("earlier media called %q are passed over: %s", name, sourcesOf(others)))
-		}
-		copies = append(copies, c)
+		ch.planName(&p, name, byName[name], present[name])
 	}
-	return copies, omitted, append(notes, l.tornGroups(copies)...)
+	deleted := filter(p.Copies, func(c Copy) bool { return c.Location.Deleted })
+	p.Copies = append(filter(p.Copies, func(c Copy) bool { return !c.Location.Deleted }), deleted...)
+	p.Notes = append(p.Notes, ch.tornGroups(p.Copies)...)
+	return p, nil
+}
+
+// planName adds to p the media that have the same name.
+func (ch Chooser) planName(p *Plan, name string, media []history, taken bool) {
+	chosen, err := ch.pick(name, media)
+	for _, h := range media {
+		switch {
+		case err != nil && !taken:
+			p.LeaveOut(h.Location, fmt.Errorf("%s is one of %d media of that name; restore it by its source, or choose a cluster with --from: %w",
+				h.describe(), len(media), atoll.ErrInvalid))
+		case taken || h.source != chosen.source:
+			p.LeaveOut(h.Location, fmt.Errorf("%s: another medium of that name %w", h.describe(), atoll.ErrExist))
+		default:
+			ch.planMedium(p, h)
+		}
+	}
+}
+
+func (ch Chooser) planMedium(p *Plan, h history) {
+	if err := ch.checkTimes(h); err != nil {
+		p.LeaveOut(h.Location, err)
+		return
+	}
+	c, found := h.newestIntact()
+	if newest := h.copies[len(h.copies)-1]; !found || c.Version != newest.Version {
+		p.LeaveOut(h.Location, newest.Restorable())
+	}
+	if found {
+		c.Location = h.Location
+		p.Copies = append(p.Copies, c)
+	}
 }
 
 // tornGroups has a note for each chosen copy that is not of the instant of another chosen one,
@@ -190,42 +254,11 @@ func (l Listing) tornGroups(chosen []Copy) (notes []string) {
 	for _, c := range chosen {
 		byGroup[c.Meta.Group], bySource[c.Medium] = c, c
 	}
-	for _, c := range l.Copies {
+	for _, c := range l.Copies() {
 		partner, grouped := byGroup[c.Meta.Group]
 		if taken, is := bySource[c.Medium]; c.Meta.Group != "" && grouped && is && taken.Meta.Group != c.Meta.Group {
 			notes = append(notes, fmt.Sprintf("%s and %s are of different instants; %s was taken with the latter", taken.Label(), partner.Label(), c.Label()))
 		}
 	}
 	return notes
-}
-
-// expired returns the scheduled copies of one medium that no rule keeps. A rule keeps the newest
-// intact copy of each period, for as many periods with a copy as it says. So an outage deletes
-// nothing, and a damaged copy goes only once a newer one is intact.
-func expired(rules []settings.Rule, copies []Copy) (out []Copy) {
-	if len(rules) == 0 {
-		return nil
-	}
-	copies = slices.Clone(copies)
-	// The store's order is used because clocks jump, and version numbers can repeat.
-	slices.SortStableFunc(copies, func(a, b Copy) int { return cmp.Compare(b.ID, a.ID) })
-	periods := make([]map[time.Time]bool, len(rules))
-	for i := range periods {
-		periods[i] = map[time.Time]bool{}
-	}
-	for _, c := range copies {
-		if !c.Meta.Scheduled {
-			continue
-		}
-		keep := len(periods[0]) == 0 // Nothing newer is intact.
-		for i, r := range rules {
-			if p := r.Period(c.Time); !c.Damaged && !periods[i][p] && len(periods[i]) < r.Keep {
-				periods[i][p], keep = true, true
-			}
-		}
-		if !keep {
-			out = append(out, c)
-		}
-	}
-	return out
 }

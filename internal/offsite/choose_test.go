@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
@@ -16,7 +17,8 @@ var monday = time.Date(2026, 1, 5, 0, 0, 0, 0, time.UTC)
 
 // stored makes a copy that was taken so many hours after monday. Flags: s scheduled, d damaged.
 func stored(source, name string, version uint64, hours float64, flags string) (c Copy) {
-	c.ID, c.Medium = fmt.Sprintf("id-%s%07d0", source, version), "cluster/"+source
+	c.ID, c.Medium = fmt.Sprintf("%s-%s%07d0", source, source, version), "cluster/"+source
+	c.Version = fmt.Sprint(version)
 	c.Time, c.Damaged = monday.Add(time.Duration(hours*float64(time.Hour))), strings.Contains(flags, "d")
 	c.Meta = Metadata{Name: name, Version: version, Scheduled: strings.Contains(flags, "s")}
 	return c
@@ -45,6 +47,9 @@ func TestExpired(t *testing.T) {
 		{"a damaged copy replaces none", "daily=1", []Copy{at(1, 0, "s"), at(2, 24, "sd")}, ""},
 		{"a damaged copy goes after a newer one", "daily=9", []Copy{at(1, 0, "sd"), at(2, 24, "s")}, "a@1"},
 		{"the clock went back", "daily=1", []Copy{at(1, 9000, "s"), at(2, 0, "s")}, "a@1"},
+		{"a misdated copy replaces none", "daily=3", []Copy{at(1, 0, "s"), at(2, 24, "s"), at(3, 48, "s"), at(4, 1, "s")}, ""},
+		{"two clocks alternate", "daily=3", []Copy{at(1, 0, "s"), at(2, 24, "s"), at(3, 900, "s"), at(4, 25, "s"), at(5, 901, "s")}, ""},
+		{"a copy from the future expires", "daily=2", []Copy{at(1, 9000, "s"), at(2, 0, "s"), at(3, 24, "s")}, "a@1"},
 		{"no rules", "", []Copy{at(1, 0, "s"), at(2, 24, "s")}, ""},
 	} {
 		rules, err := settings.ParseSchedule(c.keep)
@@ -57,72 +62,131 @@ func TestExpired(t *testing.T) {
 	}
 }
 
-func testListing() Listing {
+func unreadable(id string) Copy {
+	c := Copy{Unreadable: atoll.ErrCorrupt}
+	c.ID = id
+	return c
+}
+
+func storedAs(id string, c Copy) Copy {
+	c.ID = id
+	return c
+}
+
+func chooserOf(copies ...Copy) Chooser {
+	return Chooser{Listing: newListing("vault", copies, nil), Now: monday.Add(100 * time.Hour)}
+}
+
+func testChooser() Chooser {
 	named := stored("x", "disk", 2, 2, "")
 	named.Meta.VersionName = "monday"
-	unreadable := Copy{Unreadable: atoll.ErrCorrupt}
-	unreadable.ID = "unreadable"
-	return Listing{"vault", []Copy{
-		unreadable,
-		stored("z", "before", 1, 1, ""), // This medium is renamed to "later".
+	return Chooser{Listing: newListing("vault", []Copy{
+		unreadable("unreadable"),
 		stored("x", "disk", 1, 1, ""), named,
-		stored("y", "disk", 1, 3, ""), // another medium has taken the name
-		stored("z", "later", 2, 2, ""), stored("z", "later", 3, 3, "d"),
-	}}
+		stored("y", "disk", 1, 3, ""),
+		stored("z", "before", 1, 1, ""), stored("z", "later", 2, 2, ""), stored("z", "later", 3, 3, "d"),
+	}, map[string]label{
+		"cluster/x": {Location: Location{Name: "disk", Deleted: true}, After: named.ID, Time: monday.Add(150 * time.Minute)},
+		"cluster/z": {Location: Location{Name: "superseded"}, After: "z-z00000010"},
+	})}
 }
 
-func TestNewest(t *testing.T) {
-	list := testListing()
+// wantChoice expects an ID or a kind of error.
+func wantChoice(t *testing.T, ch Chooser, spec string, want any) {
+	t.Helper()
+	c, _, err := ch.One(spec)
+	if kind, fails := want.(error); fails && !errors.Is(err, kind) || !fails && (err != nil || c.ID != want) {
+		t.Errorf("%q: %s, %v; want %v", spec, c.ID, err, want)
+	}
+}
+
+func TestChooseOne(t *testing.T) {
 	for spec, want := range map[string]any{
-		"disk": "id-y00000010", "disk@2": "id-x00000020", "disk@monday": "id-x00000020", "before": "id-z00000010", "id-x00000010": "id-x00000010",
-		"y0000001": "id-y00000010", "cluster/x": "id-x00000020", "y000": atoll.ErrNotExist, "disk@1": atoll.ErrInvalid,
-		"disk@": atoll.ErrNotExist, "disk@9": atoll.ErrNotExist, "": atoll.ErrNotExist,
-		"later": atoll.ErrCorrupt, "unreadable": atoll.ErrCorrupt,
+		"disk": "y-y00000010", "disk@2": "x-x00000020", "disk@monday": "x-x00000020", "before": "z-z00000010", "x-x00000010": "x-x00000010",
+		"y0000001": "y-y00000010", "cluster/x": "x-x00000020", "cluster/x@1": "x-x00000010", "later@1": "z-z00000010",
+		"y000": atoll.ErrNotExist, "disk@1": atoll.ErrInvalid, "disk@": atoll.ErrNotExist, "disk@9": atoll.ErrNotExist, "": atoll.ErrNotExist,
+		"later": atoll.ErrCorrupt, "unreadable": atoll.ErrCorrupt, "superseded": atoll.ErrNotExist,
 	} {
-		c, err := list.Newest(spec)
-		if kind, fails := want.(error); fails && !errors.Is(err, kind) || !fails && (err != nil || c.ID != want) {
-			t.Errorf("%q: %s, %v; want %v", spec, c.ID, err, want)
-		}
-	}
-	if c, err := list.Until(monday.Add(2 * time.Hour)).Newest("disk"); err != nil || c.ID != "id-x00000020" {
-		t.Errorf("at 2:00: %s, %v", c.ID, err)
+		wantChoice(t, testChooser(), spec, want)
 	}
 }
 
-func TestNewestOfAll(t *testing.T) {
-	copies, notes, passed := testListing().NewestOfAll()
-	if labels(copies) != "disk@1 later@2" || copies[0].Medium != "cluster/y" {
-		t.Errorf("chose %+v", copies)
+func TestChooseWithinAMedium(t *testing.T) {
+	first, second := stored("m", "a", 1, 1, ""), stored("m", "a", 2, 2, "")
+	recovered := storedAs("m-next", stored("m", "a", 1, 3, "")) // A forced recovery has reused the number.
+	recovered.Version = "1/later"
+	wantChoice(t, chooserOf(first, storedAs("m-next", first)), "a@1", "m-next")
+	wantChoice(t, chooserOf(first, storedAs("m-next", stored("m", "a", 1, 1, "d"))), "a@1", first.ID)
+	wantChoice(t, chooserOf(second, storedAs("m-next", first)), "a", second.ID)
+	wantChoice(t, chooserOf(first, second, recovered), "a", "m-next")
+	wantChoice(t, chooserOf(first, second, recovered), "a@1", atoll.ErrInvalid)
+	wantChoice(t, chooserOf(first, unreadable("m-next")), "a", atoll.ErrCorrupt)
+}
+
+func TestChooseAt(t *testing.T) {
+	at := func(ch Chooser, hours time.Duration) Chooser {
+		ch.At = monday.Add(hours * time.Hour)
+		return ch
 	}
-	if len(passed) != 1 || len(notes) != 2 || !strings.Contains(notes[0], "unreadable") || !strings.Contains(notes[1], "later@3 is damaged") {
-		t.Errorf("notes %q", notes)
+	wantChoice(t, at(testChooser(), 2), "disk", "x-x00000020")
+	wantChoice(t, at(testChooser(), 3), "disk", "y-y00000010")
+	wantChoice(t, at(chooserOf(stored("m", "a", 1, 720, ""), stored("m", "a", 2, 2, "")), 3), "a", "m-m00000020")
+	wantChoice(t, at(chooserOf(stored("m", "a", 1, 5, ""), stored("m", "a", 2, -720, "")), 3), "a", atoll.ErrInvalid)
+	early := at(chooserOf(stored("m", "a", 1, 1, ""), unreadable("m-next")), 0)
+	_, _, one := early.One("a")
+	_, all := early.All()
+	for _, err := range []error{one, all} {
+		if !errors.Is(err, atoll.ErrNotExist) || !strings.Contains(err.Error(), "a@1, from 2026-01-05T01:00:00Z") {
+			t.Errorf("before the oldest copy: %v", err)
+		}
 	}
 }
 
-// Clusters that share a store have media of the same names.
-func TestSharedStore(t *testing.T) {
-	here := atoll.UUID{1}
-	of := func(cluster string, version uint64, hours float64) Copy {
-		c := stored(cluster[:1], "db0", version, hours, "")
-		c.Medium = cluster + "/1"
-		return c
+func TestChooseAll(t *testing.T) {
+	p, err := testChooser().All()
+	if err != nil || labels(p.Copies) != "disk@1 later@2" || p.Copies[0].Medium != "cluster/y" {
+		t.Errorf("chose %+v: %v", p.Copies, err)
 	}
-	both := Listing{"vault", []Copy{of(here.String(), 1, 1), of("other", 1, 2), of(here.String(), 2, 3)}}
-	if _, err := both.Newest("db0"); !errors.Is(err, atoll.ErrInvalid) {
-		t.Errorf("restore one of two living media: %v", err)
+	missing := fmt.Sprint(p.Missing)
+	if len(p.Notes) != 1 || len(p.Missing) != 2 || !strings.Contains(missing, "unreadable") || !strings.Contains(missing, "later@3 is damaged") {
+		t.Errorf("notes %q, missing %s", p.Notes, missing)
 	}
-	if copies, omitted, _ := both.NewestOfAll(); len(copies) != 0 || len(omitted) != 1 {
-		t.Errorf("restore all: %s, %q", labels(copies), omitted)
+}
+
+// Without labels, as in a store of release 0.2.0, a renamed medium looks like a replaced one.
+func TestSameNameWithoutLabels(t *testing.T) {
+	ch := chooserOf(stored("x", "disk", 1, 1, ""), stored("y", "disk", 1, 2, ""))
+	wantChoice(t, ch, "disk", atoll.ErrInvalid)
+	if p, err := ch.All(); err != nil || len(p.Copies) != 0 || len(p.Missing) != 2 {
+		t.Errorf("plan %+v: %v", p, err)
 	}
-	for _, list := range []Listing{both, {"vault", both.Copies[1:2]}} {
-		if copies, err := list.ToForget("db0", here); !errors.Is(err, atoll.ErrInvalid) {
-			t.Errorf("forget another cluster's copies by name: %s, %v", labels(copies), err)
+}
+
+func TestToForget(t *testing.T) {
+	ours, theirs := stored("x", "db0", 1, 1, ""), stored("y", "db0", 1, 2, "")
+	theirs.Medium = "other/y"
+	for _, c := range []struct {
+		copies     []Copy
+		spec, want string
+	}{
+		{[]Copy{ours, theirs}, "db0", ""},
+		{[]Copy{theirs}, "db0", ""},
+		{[]Copy{ours, theirs}, "other/y", "db0@1"},
+		{[]Copy{ours, stored("x", "renamed", 2, 2, "")}, "renamed", "renamed@2"},
+		{[]Copy{ours, storedAs("x-y", ours)}, "db0@1", "db0@1 db0@1"},
+	} {
+		list := newListing("vault", c.copies, nil)
+		list.cluster = "cluster"
+		if got, err := list.ToForget(c.spec); labels(got) != c.want || errors.Is(err, atoll.ErrInvalid) != (c.want == "") {
+			t.Errorf("%q: %q, %v; want %q", c.spec, labels(got), err, c.want)
 		}
 	}
-	if copies, err := both.ToForget("other/1", here); err != nil || len(copies) != 1 {
-		t.Errorf("forget by source: %s, %v", labels(copies), err)
-	}
-	if c, err := (Listing{"vault", both.Copies[1:]}).Newest("db0"); err != nil || c.Meta.Version != 2 {
-		t.Errorf("restore a successor: %s, %v", c.Label(), err)
+}
+
+func TestCopyFromTheFutureBecomesOverdue(t *testing.T) {
+	future := monday.AddDate(0, 0, 30)
+	c := catalog.RemoteCopy{Interval: time.Hour, Since: future, Last: catalog.GoodCopy{Time: future}}
+	if !rewind(&c, monday) || rewind(&c, monday) || !c.Overdue(monday.Add(3*time.Hour)) {
+		t.Errorf("after the rewind: %+v", c)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -16,7 +15,6 @@ import (
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/qos"
 	"github.com/atollstore/atoll/internal/remote"
-	"github.com/atollstore/atoll/internal/settings"
 )
 
 // PropMadeFor is the property of a version that was made only to be copied. It names the remote.
@@ -39,11 +37,17 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	meta.Scheduled = j.Scheduled
 	opts := remote.CopyOptions{Progress: j.progress}
 	opts.Medium, opts.Version, opts.Time = sourceName(r.cat.State().Cluster.ID, rec.ID), versionName(version), version.Time
-	if opts.Metadata, err = json.Marshal(meta); err != nil {
+	if meta.DirOwners, err = dirOwners(ctx, r.cat, rec.Name, map[string]string{}); err != nil {
 		return err
 	}
 	for _, v := range src.pages.Versions() {
 		opts.Bases = append(opts.Bases, versionName(v))
+		if v.Number > version.Number {
+			meta.Newest = max(meta.Newest, v.Number)
+		}
+	}
+	if opts.Metadata, err = json.Marshal(meta); err != nil {
+		return err
 	}
 	result, err := store.Copy(qos.WithPacer(ctx, r.opts.Background), src, opts)
 	if err != nil {
@@ -51,9 +55,10 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	}
 	j.CopyID, j.Bytes = result.ID, result.Sent
 	r.explain(j, result)
+	stored := describe(result.Copy)
 	state, err := r.cat.UpdateRemoteCopy(ctx, rec, j.Remote, func(c *catalog.RemoteCopy) {
-		if c.Error = ""; !version.Time.Before(c.Last.Time) || version.Number > c.Last.Version {
-			c.Last = describe(result.Copy).good()
+		if c.Error = ""; !stored.precedes(c.Last) {
+			c.Last = stored.good()
 		}
 		if c.Wanted == j.Version {
 			c.Wanted = 0
@@ -126,41 +131,6 @@ func (r *Runner) deleteSuperseded(ctx context.Context, rec catalog.Medium, j *jo
 	if err != nil {
 		r.opts.Log.Warn("version of an earlier copy not deleted; the next copy retries", "name", rec.Name, "err", err)
 	}
-}
-
-// applyRetention deletes a medium's expired copies and frees their space. The new copy is good
-// even if that fails, so a failure is only shown.
-func (r *Runner) applyRetention(ctx context.Context, store *Store, rec catalog.Medium, j *job, keep string) {
-	err := retain(ctx, store, sourceName(r.cat.State().Cluster.ID, rec.ID), keep, j.CopyID)
-	if err == nil || ctx.Err() != nil {
-		return
-	}
-	text := fmt.Sprintf("old copies were not deleted: %v", err)
-	j.note("%s", text)
-	if _, err := r.cat.UpdateRemoteCopy(ctx, rec, j.Remote, func(c *catalog.RemoteCopy) { c.Error = text }); err != nil {
-		r.opts.Log.Warn(text, "name", rec.Name, "remote", j.Remote)
-	}
-}
-
-func retain(ctx context.Context, store *Store, source, keep, spare string) error {
-	rules, err := settings.ParseSchedule(keep)
-	if err != nil {
-		return err
-	}
-	list, err := store.Listing(ctx, source)
-	if err != nil {
-		return err
-	}
-	old := slices.DeleteFunc(expired(rules, list.Copies), func(c Copy) bool { return c.ID == spare })
-	for _, c := range old {
-		if err := store.Forget(ctx, c.ID); err != nil {
-			return err
-		}
-	}
-	if len(old) > 0 {
-		_, err = store.Prune(ctx, remote.PruneOptions{Medium: source})
-	}
-	return err
 }
 
 // source is a version as the store reads it.

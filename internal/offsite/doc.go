@@ -4,7 +4,7 @@
 //
 // All long work is a job in the catalog (catalog.RemoteJob). Every server has a Runner, which
 // runs the jobs that name its process, and takes over those whose process is gone. The leader's
-// also turns schedules into jobs, and forgets old jobs.
+// also turns schedules into jobs, forgets old jobs, and keeps the labels and leases in stores current.
 //
 // Rules:
 //
@@ -13,6 +13,8 @@
 //   - A job never sets up a store. A directory that is not mounted is an error, not a new store.
 //   - A copy counts as good only after the store has all of it.
 //   - The copies of one medium to one remote run one at a time, in order.
-//   - Retention deletes only copies that a schedule made, and never the newest of them.
+//   - Retention deletes only copies that a schedule made, and never the newest of them, or one
+//     that is being restored.
+//   - Times never decide between media. A name that may mean several is refused.
 //   - A restored medium refuses clients until it is whole.
 package offsite

@@ -17,6 +17,8 @@ const (
 	leadEvery = time.Second
 	// refreshBatch is how many records the leader compares with their media in one pass.
 	refreshBatch = 20
+	// maxClockSkew is how far in the future a recorded time may be.
+	maxClockSkew = time.Minute
 	// keepEnded is how long an ended job is kept, unless a schedule made it and all went well.
 	keepEnded = 24 * time.Hour
 	// Beyond manyJobs, ended jobs are kept only until their clients have seen them.
@@ -113,12 +115,18 @@ func (r *Runner) refresh(ctx context.Context, key catalog.RemoteCopyKey) error {
 	}
 	interval, _ := IntervalOf(rec) // Without a schedule the last interval stays, and the copy becomes overdue.
 	trashed, rescheduled := rec.State == catalog.MediumTrashed, c.Scheduled && interval != 0 && interval != c.Interval
-	if _, known := st.Remotes[key.Remote]; known && !rescheduled && c.Name == rec.Name && c.Owner == rec.Owner && c.Trashed == trashed {
+	store, known := st.Remotes[key.Remote]
+	misdated := store.IsStore() && rewind(&c, time.Now())
+	current := c.Name == rec.Name && c.Owner == rec.Owner && c.Trashed == trashed
+	if known && current && !rescheduled && !misdated {
 		return nil
 	}
 	_, err = r.cat.UpdateRemoteCopy(ctx, rec, key.Remote, func(now *catalog.RemoteCopy) {
 		if rescheduled && now.Scheduled {
 			now.Interval = interval
+		}
+		if misdated {
+			rewind(now, time.Now())
 		}
 		if c.Trashed && !trashed {
 			now.Since = time.Now().UTC()
@@ -128,6 +136,17 @@ func (r *Runner) refresh(ctx context.Context, key catalog.RemoteCopyKey) error {
 		return r.cat.RemoveRemoteCopy(ctx, key)
 	}
 	return err
+}
+
+// rewind resets the times that a fast clock has recorded, and reports whether there were any. They
+// would keep a copy from becoming overdue.
+func rewind(c *catalog.RemoteCopy, now time.Time) (changed bool) {
+	for _, t := range []*time.Time{&c.Since, &c.Last.Time, &c.Last.Finished} {
+		if t.Sub(now) > maxClockSkew {
+			*t, changed = now.UTC(), true
+		}
+	}
+	return changed
 }
 
 // IntervalOf returns how often a medium's schedule makes a version, or ErrInvalid if it has none.

@@ -16,10 +16,12 @@ import (
 //
 //	format                       1; a reader refuses a higher one
 //	name, owner                  of the medium when it was copied
+//	dirOwners                    the owner of each directory in the name, from the top
 //	layout                       {kind, size, level, keyspace, imageSize}: "volume", "fs" or "db"; bytes
 //	                             of the volume that it lies in; the cluster's format level; a database's
 //	                             keyspace; an image's exact size in decimal
 //	version, versionName, memo   the version's number, name and memo
+//	newest                       the medium's highest version number then, if that was a later version
 //	group                        the same in versions that were taken together
 //	used                         bytes of the pages that are not holes
 //	scheduled                    retention may delete the copy
@@ -30,6 +32,14 @@ import (
 //
 // A reference's medium is CLUSTER/MEDIUM, both by their ids, and its version is NUMBER/TIME, in
 // nanoseconds since 1970.
+//
+// A medium's label is JSON too. It exists only if the medium has changed in these respects since a copy.
+//
+//	format            1; a reader ignores a label with another
+//	name, dirOwners   as above, but current
+//	deleted           the medium is deleted or in the trash
+//	time              when its name or that state was found changed
+//	after             the ID of its last copy then; a copy with a higher ID supersedes the label
 
 // metadataFormat is the newest format of Metadata that this program knows.
 const metadataFormat = 1
@@ -50,8 +60,15 @@ type Metadata struct {
 	Used        int64  `json:"used,omitempty"`      // Used counts the bytes of pages.
 	Scheduled   bool   `json:"scheduled,omitempty"` // Retention may delete the copy.
 
+	// DirOwners has the owner of each directory in Name, from the top.
+	DirOwners []string `json:"dirOwners,omitempty"`
+	// Newest is the medium's highest version number when the copy began, if that exceeds Version.
+	Newest uint64 `json:"newest,omitempty"`
+
 	settings.Portable
 }
+
+func (m Metadata) location() Location { return Location{Name: m.Name, DirOwners: m.DirOwners} }
 
 func metadataOf(rec catalog.Medium, version medium.Version, layout mediaset.Layout) Metadata {
 	return Metadata{
@@ -84,6 +101,8 @@ func parseMetadata(data []byte) (Metadata, error) {
 type Copy struct {
 	remote.Copy
 	Meta Metadata
+	// Location is the medium's last known location. A Listing sets it.
+	Location Location
 	// Unreadable is why Meta is zero.
 	Unreadable error
 }

@@ -16,8 +16,10 @@ import (
 	"github.com/atollstore/atoll/internal/settings"
 )
 
-func goldenMetadata(t testing.TB) []byte {
-	data, err := os.ReadFile("testdata/metadata-1.json")
+func goldenMetadata(t testing.TB) []byte { return golden(t, "metadata-1.json") }
+
+func golden(t testing.TB, name string) []byte {
+	data, err := os.ReadFile("testdata/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,6 +68,24 @@ func FuzzMetadata(f *testing.F) {
 		rec := catalog.Medium{Name: m.Name, Kind: m.Layout.Kind}
 		if settings.Create(&rec, m.Settings(), m.Properties) == nil && mediaset.Receiving(rec) {
 			t.Errorf("a copy sets what only servers note: %v", rec.Props)
+		}
+	})
+}
+
+func TestLabelGolden(t *testing.T) {
+	want := golden(t, "label-1.json")
+	l := parseLabel(want)
+	if got, err := json.Marshal(l); err != nil || !bytes.Equal(got, want) || l.DirOwner("vm") != "alice" {
+		t.Errorf("wrote %s (%v), want %s", got, err, want)
+	}
+}
+
+func FuzzLabel(f *testing.F) {
+	f.Add(golden(f, "label-1.json"))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		l := parseLabel(data)
+		if l.DirOwner(catalog.ParentPath(l.Name)) != "" && catalog.ValidateName(l.Name) != nil {
+			t.Errorf("accepted %+v", l)
 		}
 	})
 }

@@ -113,6 +113,7 @@ func (r *Runner) Run(ctx context.Context) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(errTaken)
 	wg.Go(func() { r.lead(ctx) })
+	wg.Go(func() { r.publish(ctx) })
 	ended := make(chan string)
 	for {
 		changed, st := r.cat.Changed(), r.cat.State()

@@ -67,10 +67,8 @@ func Reconcile(ctx context.Context, cat *catalog.Catalog, st *catalog.State, sto
 		unusable[c.ID] = true
 	}
 	intact, newest := map[string]bool{}, map[string]catalog.GoodCopy{}
-	for _, c := range list.where(func(c Copy) bool { return c.Restorable() == nil && !unusable[c.ID] }) {
-		if intact[c.ID] = true; c.Time.After(newest[c.Medium].Time) {
-			newest[c.Medium] = c.good()
-		}
+	for _, c := range filter(list.Copies(), func(c Copy) bool { return c.Restorable() == nil && !unusable[c.ID] }) {
+		intact[c.ID], newest[c.Medium] = true, c.good()
 	}
 	for key, state := range st.RemoteCopies {
 		if key.Remote != store.name || state.Last.ID == "" || intact[state.Last.ID] {

@@ -13,13 +13,15 @@ package remote
 //	packs/MEDIUM/SESSION/NNNNNN/NN        a pack, with its number split in two
 //	  the same + -DROPPED-SIZE-RANDOM     a later generation of it, without DROPPED unused pages
 //	damaged/MEDIUM/KIND-…                 a pack, run or copy that was found lost or damaged
+//	labels/MEDIUM/label                   the caller's bytes about the medium; replaced as a whole
+//	leases/MEDIUM/SEQUENCE-SESSION-READER a marker: retention spares that copy for a day
 //	atoll-tmp/…                           what an interrupted write has left
 //
 // Every object begins with an envelope. Integers are little-endian.
 //
 //	 0  8  magic "ATOLLRMT"
 //	 8  2  version, 1
-//	10  1  kind: 1 marker, 2 reference, 3 index block, 4 pack
+//	10  1  kind: 1 marker, 2 reference, 3 index block, 4 pack, 5 label
 //	11  1  0 plaintext, 1 encrypted
 //	12  8  the key's fingerprint, or zeros
 //	20  4  length of the body
@@ -87,4 +89,5 @@ const (
 	kindReference
 	kindIndex
 	kindPack
+	kindLabel
 )

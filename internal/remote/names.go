@@ -17,6 +17,8 @@ const (
 	indexPrefix  = "index/"
 	packsPrefix  = "packs/"
 	damagePrefix = "damaged/"
+	labelsPrefix = "labels/"
+	leasesPrefix = "leases/"
 	// afterAll sorts after every character of a name.
 	afterAll = "~"
 )

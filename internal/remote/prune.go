@@ -19,7 +19,7 @@ import (
 // Prune frees the space that no copy needs: it deletes unused objects, and rewrites packs of which
 // half or more is unused. If a medium's references or indexes are damaged, it leaves that medium
 // alone, goes on with the others, and returns the result and ErrCorrupt; likewise ErrBusy if a
-// medium's copies keep changing.
+// medium's copies keep changing, and objstore.ErrArchived if its indexes are archived.
 func (r *Remote) Prune(ctx context.Context, o PruneOptions) (PruneResult, error) {
 	if o.Grace < 0 {
 		return PruneResult{}, fmt.Errorf("negative grace period: %w", atoll.ErrInvalid)
@@ -63,7 +63,7 @@ func (p *pruner) run(ctx context.Context, medium string) error {
 		if p.notedPack.Swap(false) {
 			err = cmp.Or(p.noteCopies(ctx, m), err)
 		}
-		if errors.Is(err, atoll.ErrCorrupt) || errors.Is(err, atoll.ErrBusy) {
+		if errors.Is(err, atoll.ErrCorrupt) || errors.Is(err, atoll.ErrBusy) || errors.Is(err, objstore.ErrArchived) {
 			p.passOver(err)
 		} else if err != nil {
 			return err
@@ -90,7 +90,7 @@ func (p *pruner) run(ctx context.Context, medium string) error {
 // listMedia returns the media that have any object, with a request for each.
 func (p *pruner) listMedia(ctx context.Context) ([]mediumDir, error) {
 	media := map[mediumDir]bool{}
-	for _, prefix := range []string{refsPrefix, indexPrefix, packsPrefix, damagePrefix} {
+	for _, prefix := range []string{refsPrefix, indexPrefix, packsPrefix, damagePrefix, labelsPrefix, leasesPrefix} {
 		for after, more := "", true; more; {
 			more = false
 			err := p.store.List(ctx, prefix, after, func(o objstore.Object) bool {
@@ -110,6 +110,9 @@ func (p *pruner) listMedia(ctx context.Context) ([]mediumDir, error) {
 
 func (p *pruner) pruneMedium(ctx context.Context) error {
 	if err := p.expire(ctx); err != nil {
+		return err
+	}
+	if _, err := p.expireLeases(ctx, p.medium.under(leasesPrefix)); err != nil {
 		return err
 	}
 	noted, err := p.listMarkers(ctx, p.medium.under(damagePrefix))
@@ -142,7 +145,11 @@ func (p *pruner) pruneMedium(ctx context.Context) error {
 	for _, f := range held.refs {
 		delete(noted, f.id.damage())
 	}
-	return forEach(ctx, smallRequests, slices.Collect(maps.Keys(noted)), p.store.Delete)
+	unused := slices.Collect(maps.Keys(noted))
+	if len(held.refs) == 0 {
+		unused = append(unused, p.medium.labelName())
+	}
+	return forEach(ctx, smallRequests, unused, p.store.Delete)
 }
 
 // expire gives up the unfinished copies that have sent nothing for the grace period.

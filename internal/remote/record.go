@@ -107,6 +107,15 @@ func (c storedCopy) describe(damaged markers) Copy {
 
 // loadCopies reads the complete copies whose names have a prefix.
 func (r *Remote) loadCopies(ctx context.Context, prefix string) ([]storedCopy, error) {
+	refs, err := r.listCopies(ctx, prefix)
+	if err != nil {
+		return nil, err
+	}
+	return r.readCopies(ctx, refs)
+}
+
+// listCopies returns the references of the complete copies whose names have a prefix.
+func (r *Remote) listCopies(ctx context.Context, prefix string) ([]ref, error) {
 	// A store that has vanished, such as an unmounted directory, must not look like an empty one.
 	if err := r.identify(ctx); err != nil {
 		return nil, err
@@ -115,9 +124,13 @@ func (r *Remote) loadCopies(ctx context.Context, prefix string) ([]storedCopy, e
 	if err != nil {
 		return nil, err
 	}
-	refs = slices.DeleteFunc(refs, func(f ref) bool { return f.stage != stageCopy })
+	return slices.DeleteFunc(refs, func(f ref) bool { return f.stage != stageCopy }), nil
+}
+
+// readCopies reads references, and leaves out those that are gone.
+func (r *Remote) readCopies(ctx context.Context, refs []ref) ([]storedCopy, error) {
 	copies := make([]storedCopy, len(refs))
-	err = inParallel(ctx, smallRequests, len(refs), func(ctx context.Context, _ *struct{}, i int) error {
+	err := inParallel(ctx, smallRequests, len(refs), func(ctx context.Context, _ *struct{}, i int) error {
 		rec, err := r.getRecord(ctx, refs[i].Name)
 		if copies[i] = (storedCopy{refs[i].id, rec, err}); isDamage(err) {
 			return nil

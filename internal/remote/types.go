@@ -59,7 +59,8 @@ type Description struct {
 
 // Copy is a complete version in the store.
 type Copy struct {
-	// ID names the copy within the store.
+	// ID names the copy within the store. The part before the first "-" stands for the medium, whose
+	// IDs ascend in the order in which its copies began.
 	ID string
 	Description
 	// Size is the size of the medium in bytes.

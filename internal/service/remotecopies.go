@@ -54,7 +54,7 @@ func (b *Backend) listStore(ctx context.Context, name string) (offsite.Listing, 
 		return offsite.Listing{}, err
 	}
 	defer store.Close()
-	return store.Listing(ctx, "")
+	return store.ListingFor(ctx, b.cat)
 }
 
 func (b *Backend) checkWritable(ctx context.Context, name string) error {
@@ -226,14 +226,15 @@ func (b *Backend) endRemoteSchedule(ctx context.Context, rec catalog.Medium, rem
 // ListCopies implements api.Remotes.
 func (b *Backend) ListCopies(ctx context.Context, q *atollv1.ListCopiesRequest) (*atollv1.ListCopiesResponse, error) {
 	list, err := b.listStore(ctx, q.Remote)
+	copies := list.Copies()
 	if err == nil && q.Name != "" {
-		list.Copies, err = list.Match(q.Name)
+		copies, err = list.Match(q.Name)
 	}
 	if err != nil {
 		return nil, err
 	}
-	out := &atollv1.ListCopiesResponse{Omitted: int32(max(len(list.Copies)-maxListedCopies, 0))}
-	for _, c := range list.Copies[:min(len(list.Copies), maxListedCopies)] {
+	out := &atollv1.ListCopiesResponse{Omitted: int32(max(len(copies)-maxListedCopies, 0))}
+	for _, c := range copies[:min(len(copies), maxListedCopies)] {
 		out.Copies = append(out.Copies, copyMessage(c))
 	}
 	return out, nil
@@ -244,6 +245,7 @@ func copyMessage(c offsite.Copy) *atollv1.Copy {
 	out := &atollv1.Copy{
 		Id: c.ID, Name: m.Name, Kind: string(m.Layout.Kind), Owner: m.Owner, Version: m.Version, VersionName: m.VersionName, Memo: m.Memo,
 		UsedBytes: m.Used, SentBytes: c.Sent, Scheduled: m.Scheduled, Damaged: errors.Is(c.Restorable(), atoll.ErrCorrupt), Source: c.Medium, Group: m.Group,
+		CurrentName: c.Location.Name, MediumDeleted: c.Location.Deleted,
 	}
 	if !c.Time.IsZero() {
 		out.Time, out.Finished = timestamppb.New(c.Time), timestamppb.New(c.Finished)
@@ -277,7 +279,7 @@ func (b *Backend) VerifyRemote(ctx context.Context, q *atollv1.VerifyRemoteReque
 	}
 	var jobs []catalog.RemoteJob // There is one job for each medium that has had the name.
 	for _, c := range copies {
-		if job.Source = c.Medium; !slices.ContainsFunc(jobs, func(j catalog.RemoteJob) bool { return j.Source == c.Medium }) {
+		if job.Source = c.Medium; c.Medium != "" && !slices.ContainsFunc(jobs, func(j catalog.RemoteJob) bool { return j.Source == c.Medium }) {
 			jobs = append(jobs, job)
 		}
 	}
@@ -294,13 +296,13 @@ func (b *Backend) PruneRemote(ctx context.Context, q *atollv1.PruneRemoteRequest
 		return nil, err
 	}
 	defer store.Close()
-	list, err := store.Listing(ctx, "")
+	list, err := store.ListingFor(ctx, b.cat)
 	if err != nil {
 		return nil, err
 	}
 	var ids, labels []string
 	for _, spec := range q.Copies {
-		copies, err := list.ToForget(spec, b.cat.State().Cluster.ID)
+		copies, err := list.ToForget(spec)
 		if err != nil {
 			return nil, err
 		}

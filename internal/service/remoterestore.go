@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/atollstore/atoll/internal/api"
 	"github.com/atollstore/atoll/internal/api/atollv1"
@@ -31,58 +33,138 @@ func (b *Backend) RestoreFromRemote(ctx context.Context, q *atollv1.RestoreFromR
 			return nil, err
 		}
 	}
-	out := &atollv1.RemoteTasks{}
-	copies, err := b.chooseCopies(ctx, q, out)
+	store, err := b.openStore(ctx, q.Remote, false)
 	if err != nil {
 		return nil, err
 	}
-	for _, c := range copies {
-		err := b.startRestore(ctx, q, c, out)
+	defer store.Close()
+	plan, err := b.planRestore(ctx, store, q)
+	if err != nil {
+		return nil, err
+	}
+	out := &atollv1.RemoteTasks{}
+	var leaseErr error
+	for _, c := range plan.Copies {
+		id, err := b.startRestore(ctx, q, c, out)
 		switch {
-		case err == nil:
-		case q.All && errors.Is(err, atoll.ErrExist):
-			out.Notes = append(out.Notes, fmt.Sprintf("%s is left as it is: the name is in use", c.Meta.Name))
-		case q.All && ctx.Err() == nil:
-			out.Omitted++
-			out.Notes = append(out.Notes, fmt.Sprintf("left out: %s: %v", c.Label(), err))
-		default:
+		case err != nil && (!q.All || ctx.Err() != nil):
 			return nil, err
+		case err != nil:
+			plan.LeaveOut(c.Location, fmt.Errorf("%s: %w", c.Label(), err))
+		case c.Meta.Scheduled && leaseErr == nil:
+			leaseErr = store.Lease(ctx, c.ID, uint64(id)) // The leader renews and releases the lease.
+		}
+	}
+	if leaseErr != nil {
+		out.Notes = append(out.Notes, fmt.Sprintf("another cluster's retention may delete a copy during its restore: store a lease: %v", leaseErr))
+	}
+	out.Omitted, out.Notes = int32(len(plan.Missing)), append(plan.Notes, out.Notes...)
+	for _, why := range plan.Missing {
+		out.Notes = append(out.Notes, "left out: "+why.Error())
+		if out.OmittedCode == "" || errors.Is(why, atoll.ErrCorrupt) {
+			out.OmittedCode = api.KindName(why)
 		}
 	}
 	return out, nil
 }
 
-// chooseCopies returns the copies that a request asks for.
-func (b *Backend) chooseCopies(ctx context.Context, q *atollv1.RestoreFromRemoteRequest, out *atollv1.RemoteTasks) (copies []offsite.Copy, err error) {
-	list, err := b.listStore(ctx, q.Remote)
-	if err != nil {
-		return nil, err
+// newChooser gathers what the store and the catalog know about the names in a request.
+func (b *Backend) newChooser(ctx context.Context, store *offsite.Store, q *atollv1.RestoreFromRemoteRequest) (ch offsite.Chooser, err error) {
+	if ch.Listing, err = store.ListingFor(ctx, b.cat); err == nil && q.Cluster != "" {
+		ch.Listing, err = ch.From(q.Cluster)
 	}
+	if err != nil {
+		return ch, err
+	}
+	ch.Now, ch.Origins = time.Now(), map[string]string{}
 	if q.At != nil {
-		list = list.Until(q.At.AsTime())
+		ch.At = q.At.AsTime()
+	}
+	asked := map[string]bool{}
+	for _, spec := range q.Copies {
+		name, _, _ := strings.Cut(spec, "@")
+		asked[name] = true
+	}
+	jobs := b.cat.State().RemoteJobs
+	for _, name := range ch.Names() {
+		if !q.All && !asked[name] {
+			continue
+		}
+		rec, err := b.cat.MediumByName(ctx, name)
+		if unlessMissing(err) != nil {
+			return ch, err
+		}
+		if err == nil && !abandonedRestore(rec, jobs) {
+			ch.Origins[name] = rec.RestoredFrom
+		}
+	}
+	return ch, nil
+}
+
+// planRestore returns the copies that a request asks for.
+func (b *Backend) planRestore(ctx context.Context, store *offsite.Store, q *atollv1.RestoreFromRemoteRequest) (plan offsite.Plan, err error) {
+	chooser, err := b.newChooser(ctx, store, q)
+	if err != nil {
+		return plan, err
 	}
 	if q.All {
-		if len(list.Copies) == 0 {
-			return nil, fmt.Errorf("remote %q has no copies to restore: %w", q.Remote, atoll.ErrNotExist)
-		}
-		copies, omitted, notes := list.NewestOfAll()
-		out.Omitted, out.Notes = int32(len(omitted)), append(omitted, notes...)
-		return copies, nil
+		return chooser.All()
 	}
 	for _, spec := range q.Copies {
-		c, err := list.Newest(spec)
+		c, notes, err := chooser.One(spec)
 		if err != nil {
-			return nil, err
+			return plan, err
 		}
-		if slices.ContainsFunc(copies, func(other offsite.Copy) bool { return other.Meta.Name == c.Meta.Name }) {
-			return nil, fmt.Errorf("two copies would both be restored as %q: %w", c.Meta.Name, atoll.ErrInvalid)
+		name := cmp.Or(q.NewName, c.Location.Name)
+		if slices.ContainsFunc(plan.Copies, func(other offsite.Copy) bool { return other.Location.Name == name }) {
+			return plan, fmt.Errorf("two copies would both be restored as %q: %w", name, atoll.ErrInvalid)
 		}
-		if _, err := b.checkRestoreTarget(ctx, cmp.Or(q.NewName, c.Meta.Name), cmp.Or(c.Meta.Owner, catalog.Root)); err != nil {
-			return nil, err
+		if _, err := b.checkRestoreTarget(ctx, name, cmp.Or(c.Meta.Owner, catalog.Root)); err != nil {
+			return plan, err
 		}
-		copies = append(copies, c)
+		plan.Copies, plan.Notes = append(plan.Copies, c), append(plan.Notes, notes...)
 	}
-	return copies, nil
+	return plan, nil
+}
+
+// abandonedRestore reports whether a medium is incomplete and none of jobs fills it.
+func abandonedRestore(rec catalog.Medium, jobs map[string]catalog.RemoteJob) bool {
+	if settings.Incomplete.Of(rec) == "" || settings.Mirror.Of(rec) != "" {
+		return false
+	}
+	for _, j := range jobs {
+		if j.Medium == rec.ID && j.Active() {
+			return false
+		}
+	}
+	return true
+}
+
+// restoreDirectories creates the missing directories above m with their recorded owners. Without a
+// record, a directory gets the owner of the one above, and m's owner only if it has that user's name.
+func (b *Backend) restoreDirectories(ctx context.Context, m catalog.Medium, recorded offsite.Location) error {
+	inherited := catalog.Root
+	for _, path := range offsite.Directories(m.Name) {
+		if path == m.Owner {
+			inherited = m.Owner
+		}
+		e, err := b.cat.Entry(ctx, path)
+		if errors.Is(err, atoll.ErrNotExist) {
+			owner := cmp.Or(recorded.DirOwner(path), inherited)
+			if err = cmp.Or(catalog.CheckUserName(owner), b.CheckReserved(ctx, path, owner)); err == nil {
+				e.Dir = new(catalog.Directory)
+				*e.Dir, err = b.cat.MakeDirectory(ctx, path, owner, true)
+			}
+		}
+		if err != nil {
+			return err
+		}
+		if e.Dir == nil {
+			return fmt.Errorf("%q is not a directory: %w", path, atoll.ErrInvalid)
+		}
+		inherited = e.Dir.Owner
+	}
+	return nil
 }
 
 // checkRestoreTarget returns ErrExist unless the name is free or belongs to a medium that a restore
@@ -100,30 +182,26 @@ func (b *Backend) checkRestoreTarget(ctx context.Context, name, owner string) (a
 	if err != nil {
 		return 0, err
 	}
-	unfinished := settings.Incomplete.Of(rec) != "" && settings.Mirror.Of(rec) == ""
-	for _, j := range jobs {
-		unfinished = unfinished && !(j.Medium == rec.ID && j.Active())
-	}
-	if unfinished {
+	if abandonedRestore(rec, jobs) {
 		return rec.ID, b.CheckReserved(ctx, name, owner)
 	}
 	return 0, api.WithHint(fmt.Errorf("%s: %w", mediaset.Called(rec), atoll.ErrExist), "a restore never overwrites; choose another name with --as")
 }
 
 // startRestore creates the medium for a copy, and adds the task that fills it to out.
-func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemoteRequest, c offsite.Copy, out *atollv1.RemoteTasks) error {
-	m := catalog.Medium{Name: cmp.Or(q.NewName, c.Meta.Name), Owner: cmp.Or(c.Meta.Owner, catalog.Root)}
+func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemoteRequest, c offsite.Copy, out *atollv1.RemoteTasks) (atoll.MediumID, error) {
+	m := catalog.Medium{Name: cmp.Or(q.NewName, c.Location.Name), Owner: cmp.Or(c.Meta.Owner, catalog.Root), RestoredFrom: c.Medium}
 	abandoned, err := b.checkRestoreTarget(ctx, m.Name, m.Owner)
 	if err == nil && abandoned != 0 {
 		_, err = b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: m.Name, Id: abandoned.String(), Now: true})
 	}
 	if err = cmp.Or(err, catalog.CheckUserName(m.Owner), b.volumes.Incomplete(&m, c.Meta.Layout, "remote "+q.Remote)); err != nil {
-		return err
+		return 0, err
 	}
 	asked, notes := c.Meta.Settings(), []string(nil)
 	if asked.Redundancy, err = b.redundancy(cmp.Or(q.Redundancy, c.Meta.Redundancy), 0); err != nil {
 		if asked.Redundancy, err = b.redundancy("", 0); err != nil {
-			return err
+			return 0, err
 		}
 		notes = append(notes, fmt.Sprintf("%s gets %s: there are too few nodes for its %s", m.Name, asked.Redundancy.Redundancy(), c.Meta.Redundancy))
 	}
@@ -131,18 +209,21 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 		notes = append(notes, fmt.Sprintf("%s was encrypted at rest, and is not here: this cluster has no key", m.Name))
 	}
 	if err := settings.Create(&m, asked, c.Meta.Properties); err != nil {
-		return err
+		return 0, err
+	}
+	if err := b.restoreDirectories(ctx, m, c.Location); err != nil {
+		return 0, err
 	}
 	rec, err := medium.Create(ctx, b.volumes.MediumOptions(), m)
 	if err != nil {
-		return mediaset.Named(mediaset.Taken("restore "+mediaset.KindName(m.Kind), m.Name, err), m)
+		return 0, mediaset.Named(mediaset.Taken("restore "+mediaset.KindName(m.Kind), m.Name, err), m)
 	}
 	started, err := b.startJobs(ctx, catalog.RemoteJob{
 		Kind: catalog.JobRestore, Remote: q.Remote, Medium: rec.ID, Name: rec.Name, Version: c.Meta.Version, CopyID: c.ID, Rate: q.Rate, Total: c.Meta.Used,
 	})
 	if err != nil {
-		return err
+		return 0, err
 	}
 	out.Tasks, out.Notes = append(out.Tasks, started.Tasks...), append(out.Notes, notes...)
-	return nil
+	return rec.ID, nil
 }

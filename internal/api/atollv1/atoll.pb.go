@@ -10825,8 +10825,10 @@ type Copy struct {
 	SentBytes     int64                  `protobuf:"varint,12,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"` // that it added to the store
 	Scheduled     bool                   `protobuf:"varint,13,opt,name=scheduled,proto3" json:"scheduled,omitempty"`                  // retention may delete it
 	Damaged       bool                   `protobuf:"varint,14,opt,name=damaged,proto3" json:"damaged,omitempty"`
-	Source        string                 `protobuf:"bytes,15,opt,name=source,proto3" json:"source,omitempty"` // CLUSTER/MEDIUM, by their ids
-	Group         string                 `protobuf:"bytes,16,opt,name=group,proto3" json:"group,omitempty"`   // common to versions that were made at one moment
+	Source        string                 `protobuf:"bytes,15,opt,name=source,proto3" json:"source,omitempty"`                                     // CLUSTER/MEDIUM, by their ids
+	Group         string                 `protobuf:"bytes,16,opt,name=group,proto3" json:"group,omitempty"`                                       // common to versions that were made at one moment
+	CurrentName   string                 `protobuf:"bytes,17,opt,name=current_name,json=currentName,proto3" json:"current_name,omitempty"`        // the medium's last known name
+	MediumDeleted bool                   `protobuf:"varint,18,opt,name=medium_deleted,json=mediumDeleted,proto3" json:"medium_deleted,omitempty"` // the medium is known to be deleted or in the trash
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10973,6 +10975,20 @@ func (x *Copy) GetGroup() string {
 	return ""
 }
 
+func (x *Copy) GetCurrentName() string {
+	if x != nil {
+		return x.CurrentName
+	}
+	return ""
+}
+
+func (x *Copy) GetMediumDeleted() bool {
+	if x != nil {
+		return x.MediumDeleted
+	}
+	return false
+}
+
 // RemoteWork is what a task of a remote reports beside its progress.
 type RemoteWork struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -11069,8 +11085,9 @@ func (x *RemoteWork) GetFailure() *ErrorDetail {
 type RemoteTasks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Tasks         []*Task                `protobuf:"bytes,1,rep,name=tasks,proto3" json:"tasks,omitempty"`
-	Notes         []string               `protobuf:"bytes,2,rep,name=notes,proto3" json:"notes,omitempty"`      // what was left out or changed; of PruneRemote, the deleted copies
-	Omitted       int32                  `protobuf:"varint,3,opt,name=omitted,proto3" json:"omitted,omitempty"` // copies that a restore of everything could not take
+	Notes         []string               `protobuf:"bytes,2,rep,name=notes,proto3" json:"notes,omitempty"`                                // what was left out or changed; of PruneRemote, the deleted copies
+	Omitted       int32                  `protobuf:"varint,3,opt,name=omitted,proto3" json:"omitted,omitempty"`                           // copies that a restore of everything could not take
+	OmittedCode   string                 `protobuf:"bytes,4,opt,name=omitted_code,json=omittedCode,proto3" json:"omitted_code,omitempty"` // why, as an ErrorDetail.code; damage takes precedence
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11124,6 +11141,13 @@ func (x *RemoteTasks) GetOmitted() int32 {
 		return x.Omitted
 	}
 	return 0
+}
+
+func (x *RemoteTasks) GetOmittedCode() string {
+	if x != nil {
+		return x.OmittedCode
+	}
+	return ""
 }
 
 type AddRemoteRequest struct {
@@ -11676,7 +11700,7 @@ func (x *ListCopiesRequest) GetName() string {
 
 type ListCopiesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Copies        []*Copy                `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty"`    // by name, then the oldest first
+	Copies        []*Copy                `protobuf:"bytes,1,rep,name=copies,proto3" json:"copies,omitempty"`    // by current name and source, then the oldest first
 	Omitted       int32                  `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"` // beyond the first 100,000
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -11803,6 +11827,7 @@ type RestoreFromRemoteRequest struct {
 	At            *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=at,proto3" json:"at,omitempty"`                          // ignore versions that were made later
 	Redundancy    string                 `protobuf:"bytes,6,opt,name=redundancy,proto3" json:"redundancy,omitempty"`          // empty: as the original's
 	Rate          int64                  `protobuf:"varint,7,opt,name=rate,proto3" json:"rate,omitempty"`
+	Cluster       string                 `protobuf:"bytes,8,opt,name=cluster,proto3" json:"cluster,omitempty"` // take only copies from the cluster whose id begins with this
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11884,6 +11909,13 @@ func (x *RestoreFromRemoteRequest) GetRate() int64 {
 		return x.Rate
 	}
 	return 0
+}
+
+func (x *RestoreFromRemoteRequest) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
 }
 
 type PruneRemoteRequest struct {
@@ -16334,7 +16366,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05media\x18\x02 \x01(\x05R\x05media\x12\x18\n" +
 	"\aoverdue\x18\x03 \x01(\x05R\aoverdue\x12+\n" +
-	"\x06oldest\x18\x04 \x01(\v2\x13.atoll.v1.CopyStateR\x06oldest\"\xd0\x03\n" +
+	"\x06oldest\x18\x04 \x01(\v2\x13.atoll.v1.CopyStateR\x06oldest\"\x9a\x04\n" +
 	"\x04Copy\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -16355,7 +16387,9 @@ const file_atoll_proto_rawDesc = "" +
 	"\tscheduled\x18\r \x01(\bR\tscheduled\x12\x18\n" +
 	"\adamaged\x18\x0e \x01(\bR\adamaged\x12\x16\n" +
 	"\x06source\x18\x0f \x01(\tR\x06source\x12\x14\n" +
-	"\x05group\x18\x10 \x01(\tR\x05group\"\xcc\x01\n" +
+	"\x05group\x18\x10 \x01(\tR\x05group\x12!\n" +
+	"\fcurrent_name\x18\x11 \x01(\tR\vcurrentName\x12%\n" +
+	"\x0emedium_deleted\x18\x12 \x01(\bR\rmediumDeleted\"\xcc\x01\n" +
 	"\n" +
 	"RemoteWork\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
@@ -16364,11 +16398,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\acopy_id\x18\x04 \x01(\tR\x06copyId\x12\x14\n" +
 	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x12\x14\n" +
 	"\x05notes\x18\x06 \x03(\tR\x05notes\x12/\n" +
-	"\afailure\x18\a \x01(\v2\x15.atoll.v1.ErrorDetailR\afailure\"c\n" +
+	"\afailure\x18\a \x01(\v2\x15.atoll.v1.ErrorDetailR\afailure\"\x86\x01\n" +
 	"\vRemoteTasks\x12$\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x0e.atoll.v1.TaskR\x05tasks\x12\x14\n" +
 	"\x05notes\x18\x02 \x03(\tR\x05notes\x12\x18\n" +
-	"\aomitted\x18\x03 \x01(\x05R\aomitted\"<\n" +
+	"\aomitted\x18\x03 \x01(\x05R\aomitted\x12!\n" +
+	"\fomitted_code\x18\x04 \x01(\tR\vomittedCode\"<\n" +
 	"\x10AddRemoteRequest\x12(\n" +
 	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\"T\n" +
 	"\x12CheckRemoteRequest\x12(\n" +
@@ -16406,7 +16441,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
 	"\x04copy\x18\x02 \x01(\tR\x04copy\x12\x12\n" +
 	"\x04read\x18\x03 \x01(\bR\x04read\x12\x12\n" +
-	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\xd7\x01\n" +
+	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\xf1\x01\n" +
 	"\x18RestoreFromRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x10\n" +
@@ -16416,7 +16451,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"redundancy\x18\x06 \x01(\tR\n" +
 	"redundancy\x12\x12\n" +
-	"\x04rate\x18\a \x01(\x03R\x04rate\"]\n" +
+	"\x04rate\x18\a \x01(\x03R\x04rate\x12\x18\n" +
+	"\acluster\x18\b \x01(\tR\acluster\"]\n" +
 	"\x12PruneRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x17\n" +

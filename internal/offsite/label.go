@@ -1,0 +1,108 @@
+package offsite
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+)
+
+// Location says where a medium is in its cluster's tree of names, or was until it was deleted.
+type Location struct {
+	Name string `json:"name"`
+	// DirOwners has the owner of each directory in Name, from the top. It is empty if they are unknown.
+	DirOwners []string `json:"dirOwners,omitempty"`
+	Deleted   bool     `json:"deleted,omitempty"`
+}
+
+func (l Location) equal(other Location) bool {
+	return l.Name == other.Name && l.Deleted == other.Deleted && slices.Equal(l.DirOwners, other.DirOwners)
+}
+
+// Directories returns the paths of the directories in a name, from the top.
+func Directories(name string) (paths []string) {
+	for i, c := range name {
+		if c == '/' {
+			paths = append(paths, name[:i])
+		}
+	}
+	return paths
+}
+
+// DirOwner returns the recorded owner of a directory, or "".
+func (l Location) DirOwner(path string) string {
+	if i := slices.Index(Directories(l.Name), path); i >= 0 && i < len(l.DirOwners) {
+		return l.DirOwners[i]
+	}
+	return ""
+}
+
+// label records in the store that a medium's location has changed since its last copy.
+type label struct {
+	Format int `json:"format"`
+	Location
+	After string    `json:"after"`         // A copy with a higher ID than After supersedes the label.
+	Time  time.Time `json:"time,omitzero"` // Time is when Name or Deleted changed.
+}
+
+// parseLabel returns the zero label for one that it cannot read.
+func parseLabel(data []byte) (l label) {
+	if json.Unmarshal(data, &l) != nil || l.Format != metadataFormat || catalog.ValidateName(l.Name) != nil {
+		return label{}
+	}
+	return l
+}
+
+// movedTo returns the label of a medium that is found at a location. A purged medium has no name
+// any more, and keeps its last one.
+func (l label) movedTo(to Location, now time.Time) label {
+	if to.Deleted && (to.Name == "" || to.Name == l.Name) {
+		to.Name, to.DirOwners = l.Name, l.DirOwners
+	}
+	if to.Name != l.Name || to.Deleted != l.Deleted {
+		l.Time = now.UTC()
+	}
+	l.Location = to
+	return l
+}
+
+// locate looks up media in the catalog.
+func locate(ctx context.Context, cat *catalog.Catalog, ids []atoll.MediumID) (map[atoll.MediumID]Location, error) {
+	records, err := cat.MediaOf(ctx, ids)
+	if err != nil {
+		return nil, err
+	}
+	found, owners := map[atoll.MediumID]Location{}, map[string]string{}
+	for _, id := range ids {
+		rec, exists := records[id]
+		l := Location{Name: rec.Name, Deleted: !exists || rec.State != catalog.MediumLive}
+		if !l.Deleted {
+			if l.DirOwners, err = dirOwners(ctx, cat, rec.Name, owners); err != nil {
+				return nil, err
+			}
+		}
+		found[id] = l
+	}
+	return found, nil
+}
+
+// dirOwners returns the owners of the directories in a name. cache maps paths to owners.
+func dirOwners(ctx context.Context, cat *catalog.Catalog, name string, cache map[string]string) (owners []string, err error) {
+	for _, path := range Directories(name) {
+		if cache[path] == "" {
+			e, err := cat.Entry(ctx, path)
+			if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+				return nil, err
+			}
+			if e.Dir != nil { // Otherwise the medium has just been moved away.
+				cache[path] = e.Dir.Owner
+			}
+		}
+		owners = append(owners, cache[path])
+	}
+	return owners, nil
+}
