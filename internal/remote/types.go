@@ -59,7 +59,8 @@ type Description struct {
 
 // Copy is a complete version in the store.
 type Copy struct {
-	// ID names the copy within the store.
+	// ID names the copy within the store. The part before the first "-" stands for the medium, whose
+	// IDs ascend in the order in which its copies began.
 	ID string
 	Description
 	// Size is the size of the medium in bytes.
@@ -71,6 +72,9 @@ type Copy struct {
 	// Damaged reports that the copy is known not to restore. If its own record is unreadable,
 	// only ID is set besides.
 	Damaged bool
+	// Archived reports that the copy needs objects that must first be retrieved from an archive.
+	// Only Verify sets it.
+	Archived bool
 }
 
 // Progress is how far an operation has come.
@@ -136,9 +140,9 @@ type VerifyOptions struct {
 
 // VerifyResult describes what Remote.Verify found.
 type VerifyResult struct {
-	// Copies are those that were checked; Copy.Damaged marks the ones that do not restore.
+	// Copies are those that were checked; Copy.Damaged and Copy.Archived mark the ones that do not restore.
 	Copies []Copy
-	// Problems describe the first hundred lost or damaged objects.
+	// Problems describe the first hundred lost, damaged or archived objects.
 	Problems []string
 	// Objects and Bytes count the data objects that the copies need.
 	Objects, Bytes int64
