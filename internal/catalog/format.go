@@ -31,6 +31,7 @@ import (
 //	/atoll/1/state/remote/copy/<16>/<name>
 //	                                    RemoteCopy: a medium's last good copy there
 //	/atoll/1/state/remote/job/<id>      RemoteJob
+//	/atoll/1/state/remote/rule/<name>   RemoteRule
 //	/atoll/1/state/remote/mirror/<name> Mirror
 //	/atoll/1/state/restored             Restored: not compared with the nodes yet
 //	/atoll/1/state/full               * Fullness: who may add nothing to the catalog

@@ -20,7 +20,8 @@ import (
 //	3  hash fields that expire: databases of format 5
 //	4  packed hashes and sets: databases of format 6
 //	5  encrypted media; mirrors; users that are limited to a directory
-const Level = 5
+//	6  rules for copies to remotes
+const Level = 6
 
 // LevelFieldExpiry is the level from which hash fields can expire.
 const LevelFieldExpiry = 3
@@ -38,6 +39,10 @@ const LevelMirrors = 5
 // LevelUserDirectory is the level from which a user can be limited to a directory, which
 // older servers would ignore.
 const LevelUserDirectory = 5
+
+// LevelRules is the level from which a cluster can have rules for copies to remotes, which an
+// older leader would not follow.
+const LevelRules = 6
 
 // LevelFor returns the level that the cluster can have now: the newest that every server
 // that runs knows, if none can be away, else what it has. Nodes that are down, of servers

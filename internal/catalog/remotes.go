@@ -112,10 +112,15 @@ func (c *Catalog) UpdateRemote(ctx context.Context, name string, change func(*Re
 	return r, nil
 }
 
-// RemoveRemote deletes the records of a remote and of its copies. It may fail with ErrNotExist.
+// RemoveRemote deletes the records of a remote, its rules and its copies. It may fail with ErrNotExist.
 func (c *Catalog) RemoveRemote(ctx context.Context, name string) error {
 	if _, err := c.Remote(ctx, name); err != nil {
 		return err
+	}
+	for _, r := range c.State().RulesFor(name) {
+		if err := c.RemoveRemoteRule(ctx, r.Name); err != nil {
+			return err
+		}
 	}
 	for k := range c.State().RemoteCopies {
 		if k.Remote == name {
@@ -187,12 +192,16 @@ func changeRecord[T any](ctx context.Context, c *Catalog, key string, needs []st
 
 // cloneRemotes copies the maps of remotes that the events are going to change.
 func (v *view) cloneRemotes(events []KeyEvent) {
-	var remotes, copies, jobs, mirrors bool
+	var remotes, copies, jobs, rules, mirrors bool
 	for _, ev := range events {
 		remotes = remotes || strings.HasPrefix(ev.Key, remotePrefix)
 		copies = copies || strings.HasPrefix(ev.Key, remoteCopyPrefix)
 		jobs = jobs || strings.HasPrefix(ev.Key, remoteJobPrefix)
+		rules = rules || strings.HasPrefix(ev.Key, remoteRulePrefix)
 		mirrors = mirrors || strings.HasPrefix(ev.Key, mirrorPrefix)
+	}
+	if rules {
+		v.RemoteRules = maps.Clone(v.RemoteRules)
 	}
 	if mirrors {
 		v.Mirrors = maps.Clone(v.Mirrors)
@@ -216,6 +225,9 @@ func (v *view) setRemote(kv KeyValue) error {
 	if name, is := strings.CutPrefix(kv.Key, mirrorPrefix); is {
 		return enterRecord(&v.Mirrors, name, kv)
 	}
+	if name, is := strings.CutPrefix(kv.Key, remoteRulePrefix); is {
+		return enterRecord(&v.RemoteRules, name, kv)
+	}
 	if id, is := strings.CutPrefix(kv.Key, remoteJobPrefix); is {
 		return enterRecord(&v.RemoteJobs, id, kv)
 	}
@@ -231,6 +243,8 @@ func (v *view) unsetRemote(key string) {
 		delete(v.Remotes, name)
 	} else if name, is := strings.CutPrefix(key, mirrorPrefix); is {
 		delete(v.Mirrors, name)
+	} else if name, is := strings.CutPrefix(key, remoteRulePrefix); is {
+		delete(v.RemoteRules, name)
 	} else if id, is := strings.CutPrefix(key, remoteJobPrefix); is {
 		delete(v.RemoteJobs, id)
 	} else if k, is := parseRemoteCopyKey(key); is {

@@ -35,6 +35,7 @@ type State struct {
 	Remotes      map[string]Remote            // by name
 	RemoteCopies map[RemoteCopyKey]RemoteCopy // how current each medium's copies are
 	RemoteJobs   map[string]RemoteJob         // by ID
+	RemoteRules  map[string]RemoteRule        // by name
 	Mirrors      map[string]Mirror            // by name
 }
 

@@ -1,0 +1,129 @@
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+const remoteRulePrefix = remotesPrefix + "rule/"
+
+// These constants limit rules, because every server keeps all their records in memory.
+const (
+	MaxRemoteRules = 256
+	MaxRulePaths   = 64 // The limit applies to each rule.
+)
+
+// RemoteRule has media copied to a store on a schedule, all as of one instant.
+type RemoteRule struct {
+	Name   string `json:"name"` // Name is unique in the cluster.
+	Remote string `json:"remote"`
+	// Paths are names of media and directories, which need not exist. A rule without any covers all media.
+	Paths []string `json:"paths,omitempty"`
+	// Keep is a schedule. Its shortest period says how often to copy, and all of it what the store retains.
+	Keep string `json:"keep"`
+	// A paused rule neither makes nor deletes copies.
+	Paused bool `json:"paused,omitempty"`
+
+	// State is meaningful only in this cluster.
+	State RuleState `json:"state,omitzero"`
+}
+
+// RuleState is what a cluster records while it follows a rule.
+type RuleState struct {
+	// Since is when the rule was added or last resumed.
+	Since time.Time `json:"since,omitzero"`
+}
+
+// Covers reports whether the rule applies to the medium that has a name.
+func (r RemoteRule) Covers(name string) bool {
+	return len(r.Paths) == 0 || slices.ContainsFunc(r.Paths, func(path string) bool {
+		rest, found := strings.CutPrefix(name, path)
+		return found && (rest == "" || rest[0] == '/')
+	})
+}
+
+func (r RemoteRule) validate() error {
+	switch {
+	case !remoteName.MatchString(r.Name):
+		return fmt.Errorf(`want a name of 1 to 63 letters, digits, ".", "_" and "-", beginning with a letter or digit: %w`, atoll.ErrInvalid)
+	case len(r.Paths) > MaxRulePaths:
+		return fmt.Errorf("a rule can have %d names; name a directory instead: %w", MaxRulePaths, atoll.ErrTooLarge)
+	case r.Keep == "" || len(r.Keep) > maxScheduleLen:
+		return fmt.Errorf("want a schedule of 1 to %d bytes: %w", maxScheduleLen, atoll.ErrInvalid)
+	}
+	for _, path := range r.Paths {
+		if err := ValidateName(path); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// AddRemoteRule records a rule with a fresh State. It returns ErrExist if its name is taken,
+// ErrNotExist if the remote is gone, and ErrVersion below LevelRules.
+func (c *Catalog) AddRemoteRule(ctx context.Context, r RemoteRule) (RemoteRule, error) {
+	r.State = RuleState{Since: now()}
+	err := r.validate()
+	switch st := c.State(); {
+	case err != nil:
+	case st.Cluster.Level < LevelRules:
+		err = fmt.Errorf("it needs format level %d, and the cluster has %d; upgrade all its servers: %w", LevelRules, st.Cluster.Level, atoll.ErrVersion)
+	case len(st.RemoteRules) >= MaxRemoteRules && st.RemoteRules[r.Name].Name == "":
+		err = fmt.Errorf("a cluster can have %d: %w", MaxRemoteRules, atoll.ErrTooLarge)
+	default:
+		same := func(old RemoteRule) bool { return old.State.Since.Equal(r.State.Since) }
+		err = addRecord(ctx, c, remoteRulePrefix+r.Name, []string{remotePrefix + r.Remote}, r, same)
+	}
+	if err != nil {
+		return RemoteRule{}, fmt.Errorf("add rule %.80q: %w", r.Name, err)
+	}
+	return r, nil
+}
+
+// RemoteRule reads a rule's record, which State may not show yet. It may fail with ErrNotExist.
+func (c *Catalog) RemoteRule(ctx context.Context, name string) (r RemoteRule, err error) {
+	if err := c.readRecord(ctx, remoteRulePrefix+name, &r); err != nil {
+		return r, fmt.Errorf("rule %.80q: %w", name, err)
+	}
+	return r, nil
+}
+
+// UpdateRemoteRule changes a rule, unless change fails or changes nothing. change may run more than
+// once. It may fail with ErrNotExist.
+func (c *Catalog) UpdateRemoteRule(ctx context.Context, name string, change func(*RemoteRule) error) (RemoteRule, error) {
+	out, err := changeRecord(ctx, c, remoteRulePrefix+name, nil, func(r *RemoteRule, found bool) (bool, error) {
+		if !found {
+			return false, atoll.ErrNotExist
+		}
+		before := encode("", r)
+		if err := change(r); err != nil {
+			return false, err
+		}
+		return !slices.Equal(before, encode("", r)), r.validate()
+	})
+	if err != nil {
+		return RemoteRule{}, fmt.Errorf("rule %.80q: %w", name, err)
+	}
+	return out, nil
+}
+
+// RemoveRemoteRule deletes a rule's record. A missing record is not an error.
+func (c *Catalog) RemoveRemoteRule(ctx context.Context, name string) error {
+	return c.removeRecord(ctx, remoteRulePrefix+name)
+}
+
+// RulesFor returns the rules of a remote, or of all for "", sorted by name.
+func (st *State) RulesFor(remote string) (rules []RemoteRule) {
+	for _, r := range st.RemoteRules {
+		if remote == "" || r.Remote == remote {
+			rules = append(rules, r)
+		}
+	}
+	slices.SortFunc(rules, func(a, b RemoteRule) int { return strings.Compare(a.Name, b.Name) })
+	return rules
+}
