@@ -37,6 +37,8 @@ type RemoteJob struct {
 	Scheduled bool           `json:"scheduled,omitempty"` // The copy is subject to retention.
 	// CopyID names the copy in the store that is restored or verified, or that a copy has made.
 	CopyID string `json:"copy,omitempty"`
+	// Versions makes a restore bring the medium's earlier copies too. It needs LevelRules.
+	Versions bool `json:"versions,omitempty"`
 	// Source restricts a verification to the copies of one medium, as the store names it.
 	Source   string `json:"source,omitempty"`
 	ReadData bool   `json:"readData,omitempty"` // ReadData makes a verification read every object.

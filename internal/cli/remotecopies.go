@@ -211,7 +211,8 @@ is the newest copy of the medium of that name. If it could mean several, the
 command lists their sources, which you can give instead. Nothing is overwritten.
 
 --all restores every medium under its last name, or says why not, and fails if
-one that was not deleted is missing. It can be run again.
+one that was not deleted is missing. It also restores users, directories and
+rules; the rules stay paused until you resume them. It can be run again.
 
 A medium refuses clients until it is whole. The servers do the work, and
 continue when this command or a server ends.`,
@@ -246,7 +247,9 @@ continue when this command or a server ends.`,
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVar(&q.All, "all", false, "restore every medium in the store")
+	f.BoolVar(&q.All, "all", false, "restore all media, users, directories and rules")
+	f.BoolVar(&q.MediaOnly, "media-only", false, "with --all, restore no users, rules or empty directories")
+	f.BoolVar(&q.Versions, "versions", false, "also restore each medium's earlier copies, as versions")
 	f.StringVar(&q.Cluster, "from", "", "take only this cluster's copies: the first part of their SOURCE")
 	f.StringVar(&q.NewName, "as", "", "restore under this name")
 	f.StringVar(&at, "at", "", "ignore copies after this time, or of less than this age, such as 36h")
@@ -255,16 +258,16 @@ continue when this command or a server ends.`,
 	return cmd
 }
 
-// checkFromSupported refuses --from at an older server, which would ignore it and restore other
-// clusters' media. Such a server lists copies without their current names.
+// checkFromSupported refuses --from and --versions at an older server, which would ignore them.
+// Such a server lists copies without their current names.
 func checkFromSupported(ctx context.Context, c *api.Client, q *atollv1.RestoreFromRemoteRequest) error {
-	if q.Cluster == "" {
+	if q.Cluster == "" && !q.Versions {
 		return nil
 	}
 	list, err := c.Remotes.ListCopies(ctx, &atollv1.ListCopiesRequest{Remote: q.Remote})
 	for _, listed := range list.GetCopies() {
 		if listed.Name != "" && listed.CurrentName == "" {
-			return fmt.Errorf("--from needs a newer server: %w", atoll.ErrUnsupported)
+			return fmt.Errorf("--from and --versions need a newer server: %w", atoll.ErrUnsupported)
 		}
 	}
 	return err

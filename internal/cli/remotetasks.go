@@ -25,6 +25,7 @@ func (a *App) runRemoteTasks(cmd *cobra.Command, start func(context.Context, *ap
 		}
 		started, table := r, a.Output == "table"
 		if table {
+			a.printRestoredCluster(started.Cluster)
 			for _, note := range started.Notes {
 				a.Hint("%s", client.Printable(note))
 			}
@@ -44,20 +45,23 @@ func (a *App) runRemoteTasks(cmd *cobra.Command, start func(context.Context, *ap
 				failures = append(failures, err)
 			}
 		}
-		if started.Omitted > 0 {
+		if started.Omitted > 0 || started.Cluster.GetOmitted() > 0 {
 			failures = append(failures, omittedError(started))
 		}
 		return errors.Join(append(failures, client.ShowList(&a.App, started, started.Tasks, func() {}))...)
 	})
 }
 
-// omittedError reports the media that a restore has left out.
+// omittedError reports what a restore has left out.
 func omittedError(r *atollv1.RemoteTasks) error {
 	cause := atoll.ErrCorrupt // Older servers name no cause.
 	for _, kind := range atoll.Kinds() {
 		if api.KindName(kind) == r.OmittedCode {
 			cause = kind
 		}
+	}
+	if r.Omitted == 0 {
+		return fmt.Errorf("not all users, directories and rules could be restored: %w", cause)
 	}
 	return fmt.Errorf("%s could not be restored: %w", plural(int(r.Omitted), "copy", "copies"), cause)
 }

@@ -196,6 +196,12 @@ func (w *PageWriter) Commit(ctx context.Context, opts volume.BackupOptions) (med
 	return version, nil
 }
 
+// CommitIntermediate is Commit for an incomplete medium that stays so, because more versions follow.
+func (w *PageWriter) CommitIntermediate(ctx context.Context, opts volume.BackupOptions) (medium.Version, error) {
+	version, err := w.makeVersion(ctx, opts)
+	return version, errors.Join(err, w.Abort())
+}
+
 // setImageSize notes the exact size of an image in its record, or that it is a multiple of 4 KiB.
 func setImageSize(m *catalog.Medium, size string) {
 	if m.Props[propImageSize] != size {

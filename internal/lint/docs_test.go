@@ -43,6 +43,7 @@ var formats = []struct{ title, file string }{
 	{"Servers: the history of load and capacity", "internal/history/format.go"},
 	{"Remotes: copies in an object store", "internal/remote/format.go"},
 	{"Remotes: the description of a copy", "internal/offsite/metadata.go"},
+	{"Remotes: the description of a cluster", "internal/offsite/cluster.go"},
 	{"Catalog: keys and values", "internal/catalog/format.go"},
 	{"Catalog: backups", "internal/catalog/backup.go"},
 }

@@ -166,6 +166,8 @@ type Plan struct {
 	Missing []error
 	// Notes name the other media that are left out, and what else a user should know.
 	Notes []string
+	// Clusters has the IDs of the clusters whose copies were considered.
+	Clusters []string
 }
 
 // LeaveOut records why the medium at a location is not restored from its newest copy.

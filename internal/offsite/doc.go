@@ -17,4 +17,5 @@
 //     that is being restored.
 //   - Times never decide between media. A name that may mean several is refused.
 //   - A restored medium refuses clients until it is whole.
+//   - Password hashes are neither written to a plaintext store nor taken from one.
 package offsite

@@ -61,7 +61,7 @@ func (r *Runner) publishTo(ctx context.Context, rec catalog.Remote) {
 		if !r.opts.Leads() || r.cat.State().Restored != nil {
 			p.surveyed, pause = time.Time{}, leadEvery // Another leader may change the labels.
 		} else if err := p.pass(ctx); err != nil && ctx.Err() == nil {
-			r.opts.Log.Warn("labels or leases in a store not updated; retrying", "remote", rec.Name, "err", err)
+			r.opts.Log.Warn("labels, leases or the cluster's description in a store not updated; retrying", "remote", rec.Name, "err", err)
 			pause = min(2*pause, maxPause)
 		} else {
 			pause = leadEvery + time.Duration(len(p.media))*publishPerMedium
@@ -70,7 +70,7 @@ func (r *Runner) publishTo(ctx context.Context, rec catalog.Remote) {
 }
 
 // publisher keeps in a store what other clusters need to know of this one: the labels of its
-// media, and the leases of its restores. It opens the store only when something is due.
+// media, the leases of its restores, and its description. It opens the store only when something is due.
 type publisher struct {
 	cat      *catalog.Catalog
 	remote   catalog.Remote
@@ -78,6 +78,7 @@ type publisher struct {
 	surveyed time.Time
 	media    map[atoll.MediumID]published
 	leases   map[string]time.Time // leases has the last renewal by job, or zero after the release.
+	cluster  described
 }
 
 // published is the state of a medium when its label was last checked.
@@ -90,7 +91,7 @@ func (p *publisher) pass(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
 	st := p.cat.State()
-	err := errors.Join(p.updateLeases(ctx, st), p.updateLabels(ctx, st))
+	err := errors.Join(p.updateLeases(ctx, st), p.updateLabels(ctx, st), p.updateCluster(ctx, st))
 	if p.store != nil {
 		p.store.Close()
 		p.store = nil

@@ -50,6 +50,9 @@ func (r *Runner) restore(ctx context.Context, store *Store, j *job) error {
 }
 
 func (r *Runner) fill(ctx context.Context, store *Store, j *job, rec catalog.Medium, c Copy) error {
+	if j.Versions {
+		return r.fillVersions(ctx, store, j, rec, c)
+	}
 	// The medium was made for this job, so whatever it holds is of this copy.
 	pages, err := ingest.WritePages(ctx, r.opts.Media, rec, c.Meta.Layout, ingest.WriteOptions{Resume: true})
 	if errors.Is(err, mediaset.ErrMoved) {
@@ -77,7 +80,7 @@ func (r *Runner) fill(ctx context.Context, store *Store, j *job, rec catalog.Med
 	if resumed > 0 {
 		j.note("resumed after %s", atoll.FormatSize(resumed))
 	}
-	memo := fmt.Sprintf("%s of %s from remote %s", c.Label(), c.Time.UTC().Format(time.RFC3339), j.Remote)
+	memo := restoredMemo(c, j.Remote)
 	_, err = pages.Commit(ctx, volume.BackupOptions{Name: c.Meta.VersionName, Memo: memo})
 	return err
 }

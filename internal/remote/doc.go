@@ -11,7 +11,7 @@
 //
 // # Rules
 //
-//  1. No name but a label's is given to other contents, and a deleted reference never comes back.
+//  1. No name but a label's or a cluster's is given to other contents, and a deleted reference never comes back.
 //  2. Whatever a copy needs is held by a reference at all times. A writer stores its new reference
 //     first, and then checks that the one it takes over from still exists. So what is once unused
 //     stays unused, and a prune may delete it however late.

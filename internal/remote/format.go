@@ -15,13 +15,15 @@ package remote
 //	damaged/MEDIUM/KIND-…                 a pack, run or copy that was found lost or damaged
 //	labels/MEDIUM/label                   the caller's bytes about the medium; replaced as a whole
 //	leases/MEDIUM/SEQUENCE-SESSION-READER a marker: retention spares that copy for a day
+//	clusters/CLUSTER/description          the caller's bytes about a cluster, in gzip; replaced as a
+//	                                      whole. CLUSTER is derived from its ID as MEDIUM is
 //	atoll-tmp/…                           what an interrupted write has left
 //
 // Every object begins with an envelope. Integers are little-endian.
 //
 //	 0  8  magic "ATOLLRMT"
 //	 8  2  version, 1
-//	10  1  kind: 1 marker, 2 reference, 3 index block, 4 pack, 5 label
+//	10  1  kind: 1 marker, 2 reference, 3 index block, 4 pack, 5 label, 6 cluster
 //	11  1  0 plaintext, 1 encrypted
 //	12  8  the key's fingerprint, or zeros
 //	20  4  length of the body
@@ -90,4 +92,5 @@ const (
 	kindIndex
 	kindPack
 	kindLabel
+	kindCluster
 )

@@ -26,7 +26,7 @@ func (b *Backend) RestoreFromRemote(ctx context.Context, q *atollv1.RestoreFromR
 	if q.All == (len(q.Copies) > 0) || q.NewName != "" && len(q.Copies) != 1 {
 		return nil, fmt.Errorf("restore: want either copies or all, and a new name only for a single copy: %w", atoll.ErrInvalid)
 	}
-	if err := cmp.Or(checkCount(len(q.Copies), 0), checkRemoteRate(q.Rate)); err != nil {
+	if err := cmp.Or(checkCount(len(q.Copies), 0), checkRemoteRate(q.Rate), b.checkVersionsRestore(q)); err != nil {
 		return nil, err
 	}
 	if q.Redundancy != "" {
@@ -44,6 +44,9 @@ func (b *Backend) RestoreFromRemote(ctx context.Context, q *atollv1.RestoreFromR
 		return nil, err
 	}
 	out := &atollv1.RemoteTasks{}
+	if q.All && !q.MediaOnly {
+		b.restoreCluster(ctx, store, q.Remote, plan, out)
+	}
 	var leaseErr error
 	for _, c := range plan.Copies {
 		id, err := b.startRestore(ctx, q, c, out)
@@ -109,7 +112,9 @@ func (b *Backend) planRestore(ctx context.Context, store *offsite.Store, q *atol
 		return plan, err
 	}
 	if q.All {
-		return chooser.All()
+		plan, err = chooser.All()
+		plan.Clusters = chooser.Clusters()
+		return plan, err
 	}
 	for _, spec := range q.Copies {
 		c, notes, err := chooser.One(spec)
@@ -221,6 +226,7 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 	}
 	started, err := b.startJobs(ctx, catalog.RemoteJob{
 		Kind: catalog.JobRestore, Remote: q.Remote, Medium: rec.ID, Name: rec.Name, Version: c.Meta.Version, CopyID: c.ID, Rate: q.Rate, Total: c.Meta.Used,
+		Versions: q.Versions,
 	})
 	if err != nil {
 		return 0, err

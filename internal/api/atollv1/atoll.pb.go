@@ -11088,6 +11088,7 @@ type RemoteTasks struct {
 	Notes         []string               `protobuf:"bytes,2,rep,name=notes,proto3" json:"notes,omitempty"`                                // what was left out or changed; of PruneRemote, the deleted copies
 	Omitted       int32                  `protobuf:"varint,3,opt,name=omitted,proto3" json:"omitted,omitempty"`                           // copies that a restore of everything could not take
 	OmittedCode   string                 `protobuf:"bytes,4,opt,name=omitted_code,json=omittedCode,proto3" json:"omitted_code,omitempty"` // why, as an ErrorDetail.code; damage takes precedence
+	Cluster       *RestoredCluster       `protobuf:"bytes,240,opt,name=cluster,proto3" json:"cluster,omitempty"`                          // set by a restore of everything
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11150,6 +11151,98 @@ func (x *RemoteTasks) GetOmittedCode() string {
 	return ""
 }
 
+func (x *RemoteTasks) GetCluster() *RestoredCluster {
+	if x != nil {
+		return x.Cluster
+	}
+	return nil
+}
+
+// RestoredCluster says what a restore has created besides media.
+type RestoredCluster struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`     // the cluster whose description was taken; empty if none was
+	Time          *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"` // when that description was stored
+	Users         []string               `protobuf:"bytes,3,rep,name=users,proto3" json:"users,omitempty"`
+	Directories   int32                  `protobuf:"varint,4,opt,name=directories,proto3" json:"directories,omitempty"`
+	Rules         []string               `protobuf:"bytes,5,rep,name=rules,proto3" json:"rules,omitempty"`      // these are paused
+	Omitted       int32                  `protobuf:"varint,6,opt,name=omitted,proto3" json:"omitted,omitempty"` // failures; RemoteTasks.notes and omitted_code say why
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RestoredCluster) Reset() {
+	*x = RestoredCluster{}
+	mi := &file_atoll_proto_msgTypes[169]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RestoredCluster) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RestoredCluster) ProtoMessage() {}
+
+func (x *RestoredCluster) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[169]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RestoredCluster.ProtoReflect.Descriptor instead.
+func (*RestoredCluster) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{169}
+}
+
+func (x *RestoredCluster) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *RestoredCluster) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *RestoredCluster) GetUsers() []string {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *RestoredCluster) GetDirectories() int32 {
+	if x != nil {
+		return x.Directories
+	}
+	return 0
+}
+
+func (x *RestoredCluster) GetRules() []string {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+func (x *RestoredCluster) GetOmitted() int32 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
 type AddRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        *Remote                `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
@@ -11159,7 +11252,7 @@ type AddRemoteRequest struct {
 
 func (x *AddRemoteRequest) Reset() {
 	*x = AddRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11171,7 +11264,7 @@ func (x *AddRemoteRequest) String() string {
 func (*AddRemoteRequest) ProtoMessage() {}
 
 func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[169]
+	mi := &file_atoll_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11184,7 +11277,7 @@ func (x *AddRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRemoteRequest.ProtoReflect.Descriptor instead.
 func (*AddRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{169}
+	return file_atoll_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *AddRemoteRequest) GetRemote() *Remote {
@@ -11204,7 +11297,7 @@ type CheckRemoteRequest struct {
 
 func (x *CheckRemoteRequest) Reset() {
 	*x = CheckRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11216,7 +11309,7 @@ func (x *CheckRemoteRequest) String() string {
 func (*CheckRemoteRequest) ProtoMessage() {}
 
 func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[170]
+	mi := &file_atoll_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11229,7 +11322,7 @@ func (x *CheckRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CheckRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{170}
+	return file_atoll_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *CheckRemoteRequest) GetRemote() *Remote {
@@ -11254,7 +11347,7 @@ type CheckRemoteResponse struct {
 
 func (x *CheckRemoteResponse) Reset() {
 	*x = CheckRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11266,7 +11359,7 @@ func (x *CheckRemoteResponse) String() string {
 func (*CheckRemoteResponse) ProtoMessage() {}
 
 func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[171]
+	mi := &file_atoll_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11279,7 +11372,7 @@ func (x *CheckRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRemoteResponse.ProtoReflect.Descriptor instead.
 func (*CheckRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{171}
+	return file_atoll_proto_rawDescGZIP(), []int{172}
 }
 
 type ListRemotesRequest struct {
@@ -11290,7 +11383,7 @@ type ListRemotesRequest struct {
 
 func (x *ListRemotesRequest) Reset() {
 	*x = ListRemotesRequest{}
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11302,7 +11395,7 @@ func (x *ListRemotesRequest) String() string {
 func (*ListRemotesRequest) ProtoMessage() {}
 
 func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[172]
+	mi := &file_atoll_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11315,7 +11408,7 @@ func (x *ListRemotesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesRequest.ProtoReflect.Descriptor instead.
 func (*ListRemotesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{172}
+	return file_atoll_proto_rawDescGZIP(), []int{173}
 }
 
 type ListRemotesResponse struct {
@@ -11329,7 +11422,7 @@ type ListRemotesResponse struct {
 
 func (x *ListRemotesResponse) Reset() {
 	*x = ListRemotesResponse{}
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11341,7 +11434,7 @@ func (x *ListRemotesResponse) String() string {
 func (*ListRemotesResponse) ProtoMessage() {}
 
 func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[173]
+	mi := &file_atoll_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11354,7 +11447,7 @@ func (x *ListRemotesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRemotesResponse.ProtoReflect.Descriptor instead.
 func (*ListRemotesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{173}
+	return file_atoll_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *ListRemotesResponse) GetRemotes() []*Remote {
@@ -11388,7 +11481,7 @@ type SetRemoteRateRequest struct {
 
 func (x *SetRemoteRateRequest) Reset() {
 	*x = SetRemoteRateRequest{}
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11400,7 +11493,7 @@ func (x *SetRemoteRateRequest) String() string {
 func (*SetRemoteRateRequest) ProtoMessage() {}
 
 func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[174]
+	mi := &file_atoll_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11413,7 +11506,7 @@ func (x *SetRemoteRateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteRateRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteRateRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{174}
+	return file_atoll_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *SetRemoteRateRequest) GetName() string {
@@ -11440,7 +11533,7 @@ type RemoveRemoteRequest struct {
 
 func (x *RemoveRemoteRequest) Reset() {
 	*x = RemoveRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11452,7 +11545,7 @@ func (x *RemoveRemoteRequest) String() string {
 func (*RemoveRemoteRequest) ProtoMessage() {}
 
 func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[175]
+	mi := &file_atoll_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11465,7 +11558,7 @@ func (x *RemoveRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{175}
+	return file_atoll_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *RemoveRemoteRequest) GetName() string {
@@ -11490,7 +11583,7 @@ type RemoveRemoteResponse struct {
 
 func (x *RemoveRemoteResponse) Reset() {
 	*x = RemoveRemoteResponse{}
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11502,7 +11595,7 @@ func (x *RemoveRemoteResponse) String() string {
 func (*RemoveRemoteResponse) ProtoMessage() {}
 
 func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[176]
+	mi := &file_atoll_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11515,7 +11608,7 @@ func (x *RemoveRemoteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRemoteResponse.ProtoReflect.Descriptor instead.
 func (*RemoveRemoteResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{176}
+	return file_atoll_proto_rawDescGZIP(), []int{177}
 }
 
 type CopyToRemoteRequest struct {
@@ -11529,7 +11622,7 @@ type CopyToRemoteRequest struct {
 
 func (x *CopyToRemoteRequest) Reset() {
 	*x = CopyToRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11541,7 +11634,7 @@ func (x *CopyToRemoteRequest) String() string {
 func (*CopyToRemoteRequest) ProtoMessage() {}
 
 func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[177]
+	mi := &file_atoll_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11554,7 +11647,7 @@ func (x *CopyToRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyToRemoteRequest.ProtoReflect.Descriptor instead.
 func (*CopyToRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{177}
+	return file_atoll_proto_rawDescGZIP(), []int{178}
 }
 
 func (x *CopyToRemoteRequest) GetRemote() string {
@@ -11590,7 +11683,7 @@ type SetRemoteScheduleRequest struct {
 
 func (x *SetRemoteScheduleRequest) Reset() {
 	*x = SetRemoteScheduleRequest{}
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11602,7 +11695,7 @@ func (x *SetRemoteScheduleRequest) String() string {
 func (*SetRemoteScheduleRequest) ProtoMessage() {}
 
 func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[178]
+	mi := &file_atoll_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11615,7 +11708,7 @@ func (x *SetRemoteScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRemoteScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetRemoteScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{178}
+	return file_atoll_proto_rawDescGZIP(), []int{179}
 }
 
 func (x *SetRemoteScheduleRequest) GetRemote() string {
@@ -11656,7 +11749,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11668,7 +11761,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11681,7 +11774,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{179}
+	return file_atoll_proto_rawDescGZIP(), []int{180}
 }
 
 func (x *ListCopiesRequest) GetRemote() string {
@@ -11708,7 +11801,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11720,7 +11813,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11733,7 +11826,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{181}
 }
 
 func (x *ListCopiesResponse) GetCopies() []*Copy {
@@ -11762,7 +11855,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11774,7 +11867,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11787,7 +11880,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{182}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -11827,14 +11920,16 @@ type RestoreFromRemoteRequest struct {
 	At            *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=at,proto3" json:"at,omitempty"`                          // ignore versions that were made later
 	Redundancy    string                 `protobuf:"bytes,6,opt,name=redundancy,proto3" json:"redundancy,omitempty"`          // empty: as the original's
 	Rate          int64                  `protobuf:"varint,7,opt,name=rate,proto3" json:"rate,omitempty"`
-	Cluster       string                 `protobuf:"bytes,8,opt,name=cluster,proto3" json:"cluster,omitempty"` // take only copies from the cluster whose id begins with this
+	Cluster       string                 `protobuf:"bytes,8,opt,name=cluster,proto3" json:"cluster,omitempty"`                         // take only copies from the cluster whose id begins with this
+	Versions      bool                   `protobuf:"varint,240,opt,name=versions,proto3" json:"versions,omitempty"`                    // also restore each medium's earlier copies, as its versions
+	MediaOnly     bool                   `protobuf:"varint,241,opt,name=media_only,json=mediaOnly,proto3" json:"media_only,omitempty"` // with all: leave out users, rules and directories without media
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11846,7 +11941,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11859,7 +11954,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{183}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -11918,6 +12013,20 @@ func (x *RestoreFromRemoteRequest) GetCluster() string {
 	return ""
 }
 
+func (x *RestoreFromRemoteRequest) GetVersions() bool {
+	if x != nil {
+		return x.Versions
+	}
+	return false
+}
+
+func (x *RestoreFromRemoteRequest) GetMediaOnly() bool {
+	if x != nil {
+		return x.MediaOnly
+	}
+	return false
+}
+
 type PruneRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
@@ -11929,7 +12038,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11941,7 +12050,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11954,7 +12063,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{184}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -11994,7 +12103,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12006,7 +12115,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12019,7 +12128,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{185}
 }
 
 func (x *MountRequest) GetName() string {
@@ -12077,7 +12186,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12089,7 +12198,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12102,7 +12211,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{186}
 }
 
 func (x *MountInfo) GetName() string {
@@ -12150,7 +12259,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12162,7 +12271,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12175,7 +12284,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{187}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -12200,7 +12309,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12212,7 +12321,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12225,7 +12334,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 type ListMountsRequest struct {
@@ -12236,7 +12345,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12248,7 +12357,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12261,7 +12370,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 type ListMountsResponse struct {
@@ -12273,7 +12382,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12285,7 +12394,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12298,7 +12407,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -12317,7 +12426,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12329,7 +12438,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12342,7 +12451,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -12364,7 +12473,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12376,7 +12485,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12389,7 +12498,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -12440,7 +12549,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12452,7 +12561,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12465,7 +12574,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -12562,7 +12671,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12574,7 +12683,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12587,7 +12696,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -12613,7 +12722,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12625,7 +12734,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12638,7 +12747,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -12657,7 +12766,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12669,7 +12778,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12682,7 +12791,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -12700,7 +12809,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12712,7 +12821,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12725,7 +12834,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -12745,7 +12854,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12757,7 +12866,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12770,7 +12879,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -12838,7 +12947,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12850,7 +12959,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12863,7 +12972,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -12889,7 +12998,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12901,7 +13010,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12914,7 +13023,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -12979,7 +13088,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12991,7 +13100,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13004,7 +13113,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -13093,7 +13202,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13105,7 +13214,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13118,7 +13227,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -13139,7 +13248,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13151,7 +13260,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13164,7 +13273,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -13204,7 +13313,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13216,7 +13325,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13229,7 +13338,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *Client) GetProtocol() string {
@@ -13310,7 +13419,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13322,7 +13431,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13335,7 +13444,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *Mirror) GetName() string {
@@ -13451,7 +13560,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13463,7 +13572,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13476,7 +13585,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -13537,7 +13646,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13549,7 +13658,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13562,7 +13671,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -13581,7 +13690,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13593,7 +13702,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13606,7 +13715,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -13626,7 +13735,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13638,7 +13747,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13651,7 +13760,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -13679,7 +13788,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13691,7 +13800,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13704,7 +13813,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -13738,7 +13847,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13750,7 +13859,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13763,7 +13872,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -13789,7 +13898,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13801,7 +13910,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13814,7 +13923,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -13833,7 +13942,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13845,7 +13954,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13858,7 +13967,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -13878,7 +13987,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13890,7 +13999,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13903,7 +14012,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -13930,7 +14039,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13942,7 +14051,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13955,7 +14064,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -13981,7 +14090,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13993,7 +14102,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14006,7 +14115,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -14028,7 +14137,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14040,7 +14149,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14053,7 +14162,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -14094,7 +14203,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14106,7 +14215,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14119,7 +14228,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -14151,7 +14260,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14163,7 +14272,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14176,7 +14285,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -14242,7 +14351,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14254,7 +14363,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14267,7 +14376,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -14319,7 +14428,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14331,7 +14440,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14344,7 +14453,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -14402,7 +14511,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14414,7 +14523,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14427,7 +14536,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -14479,7 +14588,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14491,7 +14600,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14504,7 +14613,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -14562,7 +14671,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14574,7 +14683,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14587,7 +14696,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -14632,7 +14741,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14644,7 +14753,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14657,7 +14766,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -14711,7 +14820,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14723,7 +14832,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14736,7 +14845,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -14757,7 +14866,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14769,7 +14878,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14782,7 +14891,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -14820,7 +14929,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14832,7 +14941,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14845,7 +14954,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -14903,7 +15012,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14915,7 +15024,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14928,7 +15037,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -14965,7 +15074,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14977,7 +15086,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14990,7 +15099,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *Key) GetKey() []byte {
@@ -15041,7 +15150,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15053,7 +15162,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15066,7 +15175,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -15116,7 +15225,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15128,7 +15237,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15141,7 +15250,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -15188,7 +15297,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15200,7 +15309,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15213,7 +15322,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -15276,7 +15385,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15288,7 +15397,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15301,7 +15410,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -15334,7 +15443,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15346,7 +15455,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15359,7 +15468,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -15377,7 +15486,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15389,7 +15498,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15402,7 +15511,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 type AddNodeResponse struct {
@@ -15415,7 +15524,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15427,7 +15536,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15440,7 +15549,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -16398,12 +16507,20 @@ const file_atoll_proto_rawDesc = "" +
 	"\acopy_id\x18\x04 \x01(\tR\x06copyId\x12\x14\n" +
 	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\x12\x14\n" +
 	"\x05notes\x18\x06 \x03(\tR\x05notes\x12/\n" +
-	"\afailure\x18\a \x01(\v2\x15.atoll.v1.ErrorDetailR\afailure\"\x86\x01\n" +
+	"\afailure\x18\a \x01(\v2\x15.atoll.v1.ErrorDetailR\afailure\"\xbc\x01\n" +
 	"\vRemoteTasks\x12$\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x0e.atoll.v1.TaskR\x05tasks\x12\x14\n" +
 	"\x05notes\x18\x02 \x03(\tR\x05notes\x12\x18\n" +
 	"\aomitted\x18\x03 \x01(\x05R\aomitted\x12!\n" +
-	"\fomitted_code\x18\x04 \x01(\tR\vomittedCode\"<\n" +
+	"\fomitted_code\x18\x04 \x01(\tR\vomittedCode\x124\n" +
+	"\acluster\x18\xf0\x01 \x01(\v2\x19.atoll.v1.RestoredClusterR\acluster\"\xb9\x01\n" +
+	"\x0fRestoredCluster\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12.\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x14\n" +
+	"\x05users\x18\x03 \x03(\tR\x05users\x12 \n" +
+	"\vdirectories\x18\x04 \x01(\x05R\vdirectories\x12\x14\n" +
+	"\x05rules\x18\x05 \x03(\tR\x05rules\x12\x18\n" +
+	"\aomitted\x18\x06 \x01(\x05R\aomitted\"<\n" +
 	"\x10AddRemoteRequest\x12(\n" +
 	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\"T\n" +
 	"\x12CheckRemoteRequest\x12(\n" +
@@ -16441,7 +16558,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
 	"\x04copy\x18\x02 \x01(\tR\x04copy\x12\x12\n" +
 	"\x04read\x18\x03 \x01(\bR\x04read\x12\x12\n" +
-	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\xf1\x01\n" +
+	"\x04rate\x18\x04 \x01(\x03R\x04rate\"\xae\x02\n" +
 	"\x18RestoreFromRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x10\n" +
@@ -16452,7 +16569,10 @@ const file_atoll_proto_rawDesc = "" +
 	"redundancy\x18\x06 \x01(\tR\n" +
 	"redundancy\x12\x12\n" +
 	"\x04rate\x18\a \x01(\x03R\x04rate\x12\x18\n" +
-	"\acluster\x18\b \x01(\tR\acluster\"]\n" +
+	"\acluster\x18\b \x01(\tR\acluster\x12\x1b\n" +
+	"\bversions\x18\xf0\x01 \x01(\bR\bversions\x12\x1e\n" +
+	"\n" +
+	"media_only\x18\xf1\x01 \x01(\bR\tmediaOnly\"]\n" +
 	"\x12PruneRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x17\n" +
@@ -16895,7 +17015,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 246)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 247)
 var file_atoll_proto_goTypes = []any{
 	(*Encryption)(nil),                // 0: atoll.v1.Encryption
 	(*GetEncryptionRequest)(nil),      // 1: atoll.v1.GetEncryptionRequest
@@ -17066,160 +17186,161 @@ var file_atoll_proto_goTypes = []any{
 	(*Copy)(nil),                      // 166: atoll.v1.Copy
 	(*RemoteWork)(nil),                // 167: atoll.v1.RemoteWork
 	(*RemoteTasks)(nil),               // 168: atoll.v1.RemoteTasks
-	(*AddRemoteRequest)(nil),          // 169: atoll.v1.AddRemoteRequest
-	(*CheckRemoteRequest)(nil),        // 170: atoll.v1.CheckRemoteRequest
-	(*CheckRemoteResponse)(nil),       // 171: atoll.v1.CheckRemoteResponse
-	(*ListRemotesRequest)(nil),        // 172: atoll.v1.ListRemotesRequest
-	(*ListRemotesResponse)(nil),       // 173: atoll.v1.ListRemotesResponse
-	(*SetRemoteRateRequest)(nil),      // 174: atoll.v1.SetRemoteRateRequest
-	(*RemoveRemoteRequest)(nil),       // 175: atoll.v1.RemoveRemoteRequest
-	(*RemoveRemoteResponse)(nil),      // 176: atoll.v1.RemoveRemoteResponse
-	(*CopyToRemoteRequest)(nil),       // 177: atoll.v1.CopyToRemoteRequest
-	(*SetRemoteScheduleRequest)(nil),  // 178: atoll.v1.SetRemoteScheduleRequest
-	(*ListCopiesRequest)(nil),         // 179: atoll.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),        // 180: atoll.v1.ListCopiesResponse
-	(*VerifyRemoteRequest)(nil),       // 181: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),  // 182: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),        // 183: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),              // 184: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 185: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 186: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 187: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 188: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 189: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 190: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 191: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 192: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 193: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 194: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 195: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 196: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 197: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 198: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 199: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 200: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 201: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 202: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 203: atoll.v1.Client
-	(*Mirror)(nil),                    // 204: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),       // 205: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),        // 206: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),       // 207: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),       // 208: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),         // 209: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),      // 210: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),       // 211: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),       // 212: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),      // 213: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),       // 214: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),      // 215: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),        // 216: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),       // 217: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),              // 218: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),              // 219: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),     // 220: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),    // 221: atoll.v1.ExchangeMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 222: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 223: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 224: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 225: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 226: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 227: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 228: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 229: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 230: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 231: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 232: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 233: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 234: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 235: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 236: atoll.v1.AddNodeResponse
-	nil,                               // 237: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 238: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 239: atoll.v1.Version.PropertiesEntry
-	nil,                               // 240: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 241: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 242: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 243: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 244: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 245: atoll.v1.MirrorMedium.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 246: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 247: google.protobuf.Duration
+	(*RestoredCluster)(nil),           // 169: atoll.v1.RestoredCluster
+	(*AddRemoteRequest)(nil),          // 170: atoll.v1.AddRemoteRequest
+	(*CheckRemoteRequest)(nil),        // 171: atoll.v1.CheckRemoteRequest
+	(*CheckRemoteResponse)(nil),       // 172: atoll.v1.CheckRemoteResponse
+	(*ListRemotesRequest)(nil),        // 173: atoll.v1.ListRemotesRequest
+	(*ListRemotesResponse)(nil),       // 174: atoll.v1.ListRemotesResponse
+	(*SetRemoteRateRequest)(nil),      // 175: atoll.v1.SetRemoteRateRequest
+	(*RemoveRemoteRequest)(nil),       // 176: atoll.v1.RemoveRemoteRequest
+	(*RemoveRemoteResponse)(nil),      // 177: atoll.v1.RemoveRemoteResponse
+	(*CopyToRemoteRequest)(nil),       // 178: atoll.v1.CopyToRemoteRequest
+	(*SetRemoteScheduleRequest)(nil),  // 179: atoll.v1.SetRemoteScheduleRequest
+	(*ListCopiesRequest)(nil),         // 180: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),        // 181: atoll.v1.ListCopiesResponse
+	(*VerifyRemoteRequest)(nil),       // 182: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),  // 183: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),        // 184: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),              // 185: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 186: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 187: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 188: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 189: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 190: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 191: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 192: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 193: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 194: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 195: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 196: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 197: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 198: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 199: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 200: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 201: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 202: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 203: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 204: atoll.v1.Client
+	(*Mirror)(nil),                    // 205: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),       // 206: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),        // 207: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),       // 208: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),       // 209: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),         // 210: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),      // 211: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),       // 212: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),       // 213: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),      // 214: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),       // 215: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),      // 216: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),        // 217: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),       // 218: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),              // 219: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),              // 220: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),     // 221: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),    // 222: atoll.v1.ExchangeMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 223: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 224: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 225: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 226: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 227: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 228: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 229: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 230: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 231: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 232: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 233: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 234: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 235: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 236: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 237: atoll.v1.AddNodeResponse
+	nil,                               // 238: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 239: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 240: atoll.v1.Version.PropertiesEntry
+	nil,                               // 241: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 242: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 243: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 244: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 245: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 246: atoll.v1.MirrorMedium.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 247: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 248: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	0,   // 0: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	3,   // 1: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	16,  // 2: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	246, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	247, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	13,  // 4: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	14,  // 5: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	15,  // 6: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	12,  // 7: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	0,   // 8: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
 	165, // 9: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	247, // 10: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	246, // 11: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	246, // 12: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	248, // 10: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	247, // 11: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	247, // 12: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
 	19,  // 13: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	247, // 14: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	246, // 15: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	248, // 14: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	247, // 15: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
 	20,  // 16: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
 	25,  // 17: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	247, // 18: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	248, // 18: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
 	30,  // 19: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	247, // 20: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	246, // 21: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	248, // 20: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	247, // 21: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
 	37,  // 22: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
 	52,  // 23: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
 	48,  // 24: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	246, // 25: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	246, // 26: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	247, // 27: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	246, // 28: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	246, // 29: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	247, // 25: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	247, // 26: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	248, // 27: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	247, // 28: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	247, // 29: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
 	56,  // 30: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	246, // 31: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	246, // 32: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	246, // 33: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	246, // 34: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	246, // 35: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	247, // 31: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	247, // 32: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	247, // 33: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	247, // 34: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	247, // 35: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
 	65,  // 36: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
 	67,  // 37: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
 	66,  // 38: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	247, // 39: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	247, // 40: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	246, // 41: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	237, // 42: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	248, // 39: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	248, // 40: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	247, // 41: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	238, // 42: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
 	136, // 43: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	246, // 44: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	247, // 44: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
 	69,  // 45: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
 	164, // 46: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	246, // 47: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	247, // 47: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
 	69,  // 48: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
 	69,  // 49: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	238, // 50: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	239, // 50: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
 	136, // 51: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
 	68,  // 52: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
 	68,  // 53: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	246, // 54: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	246, // 55: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	239, // 56: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	240, // 57: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	247, // 54: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	247, // 55: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	240, // 56: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	241, // 57: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
 	94,  // 58: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
 	95,  // 59: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
 	94,  // 60: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
 	94,  // 61: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
 	94,  // 62: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
 	94,  // 63: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	241, // 64: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	242, // 64: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
 	112, // 65: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
 	116, // 66: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
 	115, // 67: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	242, // 68: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	246, // 69: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	243, // 70: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	243, // 68: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	247, // 69: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	244, // 70: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
 	126, // 71: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	244, // 72: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	245, // 72: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
 	137, // 73: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
 	137, // 74: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
 	137, // 75: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
@@ -17227,315 +17348,317 @@ var file_atoll_proto_depIdxs = []int32{
 	137, // 77: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
 	137, // 78: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
 	136, // 79: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	246, // 80: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	246, // 81: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	246, // 82: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	246, // 83: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	247, // 80: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	247, // 81: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	247, // 82: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	247, // 83: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
 	141, // 84: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	246, // 85: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	246, // 86: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	247, // 85: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	247, // 86: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
 	148, // 87: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	247, // 88: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	246, // 89: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	246, // 90: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	246, // 91: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	248, // 88: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	247, // 89: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	247, // 90: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	247, // 91: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
 	167, // 92: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
 	158, // 93: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	246, // 94: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	246, // 95: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	246, // 96: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	247, // 97: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	247, // 94: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	247, // 95: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	247, // 96: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	248, // 97: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
 	164, // 98: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	246, // 99: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	246, // 100: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	247, // 99: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	247, // 100: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
 	9,   // 101: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
 	158, // 102: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	163, // 103: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	163, // 104: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	163, // 105: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	165, // 106: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	164, // 107: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	166, // 108: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	246, // 109: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	185, // 110: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	247, // 111: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	246, // 112: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	246, // 113: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	247, // 114: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	192, // 115: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	246, // 116: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	193, // 117: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	193, // 118: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	193, // 119: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	193, // 120: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	193, // 121: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	246, // 122: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	12,  // 123: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	200, // 124: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	203, // 125: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	246, // 126: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	247, // 127: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	246, // 128: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	247, // 129: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	204, // 130: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	247, // 131: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	204, // 132: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	247, // 133: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	218, // 134: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	219, // 135: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	245, // 136: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	247, // 137: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	246, // 138: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	219, // 139: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	116, // 140: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	226, // 141: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	246, // 142: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	229, // 143: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	246, // 144: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	229, // 145: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	232, // 146: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	246, // 147: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	232, // 148: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	247, // 149: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 150: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 151: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 152: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 153: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 154: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 155: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 156: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 157: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 158: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 159: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 160: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 161: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 162: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 163: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 164: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 165: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 166: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 167: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 168: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 169: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 170: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 171: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 172: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 173: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	80,  // 174: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	84,  // 175: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	88,  // 176: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	85,  // 177: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	89,  // 178: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	90,  // 179: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	92,  // 180: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	81,  // 181: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	82,  // 182: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	83,  // 183: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 184: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 185: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	74,  // 186: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	76,  // 187: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	78,  // 188: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	95,  // 189: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	97,  // 190: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	99,  // 191: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	100, // 192: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	102, // 193: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	103, // 194: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	105, // 195: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	106, // 196: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	108, // 197: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	109, // 198: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	110, // 199: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	113, // 200: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	117, // 201: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	119, // 202: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	121, // 203: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	122, // 204: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	124, // 205: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	127, // 206: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	128, // 207: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	130, // 208: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	132, // 209: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	133, // 210: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	134, // 211: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	135, // 212: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	140, // 213: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	138, // 214: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	142, // 215: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	143, // 216: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	145, // 217: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	146, // 218: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	149, // 219: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	150, // 220: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	152, // 221: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	156, // 222: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	153, // 223: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	154, // 224: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	159, // 225: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	161, // 226: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	162, // 227: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	169, // 228: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	170, // 229: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	172, // 230: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	174, // 231: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	175, // 232: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	177, // 233: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	178, // 234: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	179, // 235: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	181, // 236: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	182, // 237: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	183, // 238: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	184, // 239: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	186, // 240: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	188, // 241: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	205, // 242: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	206, // 243: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	208, // 244: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	209, // 245: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	210, // 246: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	211, // 247: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	212, // 248: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	214, // 249: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	216, // 250: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	220, // 251: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	222, // 252: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	224, // 253: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	190, // 254: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	194, // 255: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	196, // 256: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	198, // 257: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	201, // 258: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	227, // 259: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	230, // 260: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 261: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 262: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 263: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 264: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	233, // 265: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	235, // 266: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 267: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 268: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 269: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 270: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 271: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 272: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 273: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 274: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 275: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 276: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 277: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 278: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 279: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 280: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 281: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 282: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 283: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 284: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 285: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 286: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 287: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 288: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 289: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 290: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 291: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	87,  // 292: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 293: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	86,  // 294: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 295: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	91,  // 296: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	93,  // 297: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 298: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 299: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 300: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 301: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 302: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	75,  // 303: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	77,  // 304: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	79,  // 305: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	96,  // 306: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	98,  // 307: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	96,  // 308: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	101, // 309: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	94,  // 310: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	104, // 311: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	94,  // 312: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	107, // 313: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 314: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	158, // 315: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	111, // 316: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	114, // 317: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	118, // 318: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	120, // 319: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	94,  // 320: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	123, // 321: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	125, // 322: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	126, // 323: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	129, // 324: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	131, // 325: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	126, // 326: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	126, // 327: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	126, // 328: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	126, // 329: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	136, // 330: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	139, // 331: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	141, // 332: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	144, // 333: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	126, // 334: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	147, // 335: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	148, // 336: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	151, // 337: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	148, // 338: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	157, // 339: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	148, // 340: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	155, // 341: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	160, // 342: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	158, // 343: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	158, // 344: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	163, // 345: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	171, // 346: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	173, // 347: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	163, // 348: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	176, // 349: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	168, // 350: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	164, // 351: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	180, // 352: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	168, // 353: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 354: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 355: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	185, // 356: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	187, // 357: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	189, // 358: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	204, // 359: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	207, // 360: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	204, // 361: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	204, // 362: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	204, // 363: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	204, // 364: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	213, // 365: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	215, // 366: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	217, // 367: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	221, // 368: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	223, // 369: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	225, // 370: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	191, // 371: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	195, // 372: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	197, // 373: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	199, // 374: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	202, // 375: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	228, // 376: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	231, // 377: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 378: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 379: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 380: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	158, // 381: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	234, // 382: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	236, // 383: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	267, // [267:384] is the sub-list for method output_type
-	150, // [150:267] is the sub-list for method input_type
-	150, // [150:150] is the sub-list for extension type_name
-	150, // [150:150] is the sub-list for extension extendee
-	0,   // [0:150] is the sub-list for field type_name
+	169, // 103: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	247, // 104: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	163, // 105: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	163, // 106: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	163, // 107: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	165, // 108: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	164, // 109: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	166, // 110: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	247, // 111: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	186, // 112: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	248, // 113: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	247, // 114: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	247, // 115: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	248, // 116: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	193, // 117: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	247, // 118: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	194, // 119: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	194, // 120: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	194, // 121: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	194, // 122: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	194, // 123: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	247, // 124: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	12,  // 125: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	201, // 126: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	204, // 127: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	247, // 128: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	248, // 129: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	247, // 130: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	248, // 131: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	205, // 132: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	248, // 133: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	205, // 134: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	248, // 135: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	219, // 136: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	220, // 137: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	246, // 138: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	248, // 139: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	247, // 140: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	220, // 141: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 142: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	227, // 143: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	247, // 144: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	230, // 145: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	247, // 146: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	230, // 147: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	233, // 148: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	247, // 149: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	233, // 150: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	248, // 151: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 152: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 153: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 154: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 155: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 156: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 157: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 158: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 159: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 160: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 161: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 162: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 163: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 164: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 165: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 166: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 167: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 168: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 169: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 170: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 171: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 172: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 173: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 174: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 175: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 176: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 177: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 178: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 179: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 180: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 181: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 182: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 183: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 184: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 185: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 186: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 187: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 188: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 189: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 190: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 191: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 192: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 193: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 194: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 195: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 196: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 197: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 198: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 199: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 200: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 201: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 202: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 203: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 204: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 205: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 206: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 207: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 208: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 209: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 210: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 211: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 212: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 213: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 214: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 215: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 216: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 217: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 218: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 219: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 220: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 221: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 222: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 223: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 224: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 225: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 226: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 227: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 228: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 229: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	170, // 230: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	171, // 231: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	173, // 232: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	175, // 233: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	176, // 234: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	178, // 235: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	179, // 236: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	180, // 237: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	182, // 238: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	183, // 239: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	184, // 240: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	185, // 241: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	187, // 242: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	189, // 243: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	206, // 244: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	207, // 245: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	209, // 246: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	210, // 247: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	211, // 248: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	212, // 249: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	213, // 250: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	215, // 251: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	217, // 252: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	221, // 253: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	223, // 254: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	225, // 255: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	191, // 256: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	195, // 257: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	197, // 258: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	199, // 259: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	202, // 260: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	228, // 261: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	231, // 262: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 263: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 264: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 265: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 266: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	234, // 267: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	236, // 268: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 269: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 270: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 271: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 272: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 273: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 274: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 275: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 276: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 277: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 278: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 279: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 280: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 281: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 282: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 283: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 284: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 285: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 286: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 287: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 288: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 289: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 290: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 291: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 292: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 293: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 294: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 295: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 296: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 297: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 298: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 299: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 300: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 301: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 302: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 303: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 304: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 305: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 306: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 307: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 308: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 309: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 310: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 311: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 312: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 313: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 314: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 315: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 316: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 317: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 318: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 319: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 320: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 321: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 322: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 323: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 324: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 325: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 326: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 327: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 328: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 329: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 330: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 331: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 332: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 333: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 334: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 335: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 336: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 337: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 338: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 339: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 340: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 341: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 342: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 343: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 344: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 345: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 346: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 347: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	172, // 348: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	174, // 349: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 350: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	177, // 351: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 352: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 353: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	181, // 354: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 355: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 356: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 357: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	186, // 358: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	188, // 359: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	190, // 360: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	205, // 361: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	208, // 362: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	205, // 363: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	205, // 364: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	205, // 365: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	205, // 366: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	214, // 367: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	216, // 368: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	218, // 369: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	222, // 370: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	224, // 371: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	226, // 372: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	192, // 373: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	196, // 374: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	198, // 375: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	200, // 376: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	203, // 377: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	229, // 378: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	232, // 379: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 380: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 381: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 382: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 383: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	235, // 384: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	237, // 385: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	269, // [269:386] is the sub-list for method output_type
+	152, // [152:269] is the sub-list for method input_type
+	152, // [152:152] is the sub-list for extension type_name
+	152, // [152:152] is the sub-list for extension extendee
+	0,   // [0:152] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -17548,14 +17671,14 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[102].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[126].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[152].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[199].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[200].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   246,
+			NumMessages:   247,
 			NumExtensions: 0,
 			NumServices:   14,
 		},

@@ -1,0 +1,137 @@
+package offsite
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+)
+
+// The description of a cluster is JSON. Fields that are empty are left out, and unknown ones ignored.
+//
+//	format        1; a reader refuses a higher one
+//	time          when it was stored
+//	users         [{name, hash, strict, admin, quota, directory, created}]: hash is Argon2id in the
+//	              PHC string format, and quota is in bytes. In a plaintext store, hash and admin are
+//	              neither written nor believed
+//	directories   [{path, owner}], each before those inside it
+//	rules         [{name, store, paths, keep}]: store is the address of the rule's store, unless that is
+//	              the one with the description; a rule without paths covers all media
+
+// clusterFormat is the newest format of Cluster that this program knows.
+const clusterFormat = 1
+
+// Cluster describes what a cluster has besides its media.
+type Cluster struct {
+	ID          string      `json:"-"`
+	Format      int         `json:"format"`
+	Time        time.Time   `json:"time,omitzero"`
+	Users       []User      `json:"users,omitempty"`
+	Directories []Directory `json:"directories,omitempty"`
+	Rules       []SavedRule `json:"rules,omitempty"`
+}
+
+// User is the stored form of a catalog.User.
+type User struct {
+	Name      string    `json:"name"`
+	Hash      string    `json:"hash,omitempty"`
+	Strict    bool      `json:"strict,omitempty"`
+	Admin     bool      `json:"admin,omitempty"`
+	Quota     int64     `json:"quota,omitempty"`
+	Directory string    `json:"directory,omitempty"`
+	Created   time.Time `json:"created,omitzero"`
+}
+
+// Directory is the stored form of a catalog.Directory.
+type Directory struct {
+	Path  string `json:"path"`
+	Owner string `json:"owner"`
+}
+
+// SavedRule is the stored form of a catalog.RemoteRule.
+type SavedRule struct {
+	Name string `json:"name"`
+	// Store is the address of the rule's store, or empty for the one that holds the description.
+	Store string   `json:"store,omitempty"`
+	Paths []string `json:"paths,omitempty"`
+	Keep  string   `json:"keep"`
+}
+
+// dropLogins removes what a plaintext store must not carry. Its readers could guess passwords, and
+// its writers could make themselves administrators of the restored cluster.
+func (c *Cluster) dropLogins() {
+	for i := range c.Users {
+		c.Users[i].Hash, c.Users[i].Admin = "", false
+	}
+}
+
+func (c *Cluster) entries() int { return len(c.Users) + len(c.Directories) + len(c.Rules) }
+
+// parseCluster leaves the entries unchecked, so that a bad one does not cost the others.
+func parseCluster(data []byte, authenticated bool) (*Cluster, error) {
+	c := new(Cluster)
+	err := json.Unmarshal(data, c)
+	switch {
+	case c.Format > clusterFormat:
+		return nil, fmt.Errorf("it has format %d, and this program knows up to %d: %w", c.Format, clusterFormat, atoll.ErrVersion)
+	case err != nil || c.Format < 1:
+		return nil, fmt.Errorf("it cannot be read: %w", atoll.ErrCorrupt)
+	case !authenticated:
+		c.dropLogins()
+	}
+	return c, nil
+}
+
+func (s *Store) readCluster(ctx context.Context, id string) (c *Cluster, err error) {
+	data, err := s.ClusterDescription(ctx, id)
+	if err == nil {
+		c, err = parseCluster(data, s.Encrypted())
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the description of cluster %.8s: %w", id, err)
+	}
+	c.ID = id
+	return c, nil
+}
+
+// Clusters returns the IDs of the clusters that have made the copies.
+func (l Listing) Clusters() (ids []string) {
+	for _, h := range l.media {
+		if h.source != "" {
+			ids = append(ids, clusterOf(h.source))
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// ChooseCluster returns the description that the cluster local restores along with the copies of
+// the clusters ids. If there is none, it may return a note. Descriptions are never merged, and a
+// cluster with copies of its own takes none: one cluster's administrators are not another's.
+func (s *Store) ChooseCluster(ctx context.Context, local string, ids []string) (_ *Cluster, note string, _ error) {
+	var candidates []string
+	for _, id := range filter(ids, func(id string) bool { return id != local }) {
+		c, err := s.readCluster(ctx, id)
+		switch absent := errors.Is(err, atoll.ErrNotExist); {
+		case len(ids) == 1 && absent:
+			return nil, fmt.Sprintf("cluster %.8s has stored no users or rules; add them again", id), nil
+		case len(ids) == 1:
+			return c, "", err
+		case !absent && (err != nil || c.entries() > 0):
+			candidates = append(candidates, fmt.Sprintf("%.8s", id))
+		}
+	}
+	if len(candidates) == 0 {
+		return nil, "", nil
+	}
+	text := "users, directories and rules: several clusters use the store; repeat with --from " + strings.Join(candidates, " or ")
+	if slices.Contains(ids, local) {
+		return nil, "passed over: " + text, nil
+	}
+	return nil, "", fmt.Errorf("%s: %w", text, atoll.ErrInvalid)
+}

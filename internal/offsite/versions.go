@@ -1,0 +1,228 @@
+package offsite
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/ingest"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/medium"
+	"github.com/atollstore/atoll/internal/medium/volume"
+	"github.com/atollstore/atoll/internal/naming"
+	"github.com/atollstore/atoll/internal/remote"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// propCopy is the property of a version that has the ID of the copy that it was restored from.
+const propCopy = "atoll.copy"
+
+// versionRestore is one attempt to restore a medium with its earlier versions. The medium's
+// versions are the record of its progress.
+type versionRestore struct {
+	*Runner
+	store *Store
+	job   *job
+	rec   catalog.Medium
+	base  medium.Version  // base is the last version that was restored, if any.
+	names map[string]bool // names has the version names that are taken.
+	sum   remote.Progress // sum adds up the copies that this attempt has read.
+}
+
+// fillVersions is fill for a job that wants a version for each copy up to last.
+func (r *Runner) fillVersions(ctx context.Context, store *Store, j *job, rec catalog.Medium, last Copy) error {
+	v := &versionRestore{Runner: r, store: store, job: j, rec: rec, names: map[string]bool{}}
+	err := v.run(ctx, last)
+	if errors.Is(err, mediaset.ErrMoved) {
+		return fmt.Errorf("%v: %w", err, atoll.ErrBusy) // The medium's primary makes the next attempt.
+	}
+	return err
+}
+
+func (v *versionRestore) run(ctx context.Context, last Copy) error {
+	list, err := v.store.Listing(ctx, last.Medium)
+	if err != nil {
+		return err
+	}
+	restored, err := v.findRestored(ctx)
+	if err != nil {
+		return err
+	}
+	earlier, pending := earlierCopies(list.Copies(), last), 0
+	for i, c := range earlier {
+		if restored[c.ID] {
+			pending = i + 1
+		}
+	}
+	release := v.lease(ctx, earlier)
+	defer release()
+	for i, c := range earlier {
+		err := c.Restorable()
+		switch {
+		case restored[c.ID]:
+			continue
+		case err != nil:
+		case i < pending:
+			err = errors.New("an earlier attempt could not read it")
+		default:
+			if err = v.restoreVersion(ctx, c); err != nil && !lostCopy(err) {
+				return err
+			}
+		}
+		if err != nil {
+			v.job.note("left out the earlier version %s: %v", c.Label(), err)
+		}
+	}
+	return v.restoreVersion(ctx, last)
+}
+
+func lostCopy(err error) bool {
+	return errors.Is(err, atoll.ErrCorrupt) || errors.Is(err, atoll.ErrNotExist)
+}
+
+// earlierCopies returns one copy of each version before last, an intact one if there is any, given
+// the oldest first. Of several versions with the same name, only the newest keeps it.
+func earlierCopies(copies []Copy, last Copy) (earlier []Copy) {
+	position := map[string]int{}
+	for _, c := range copies {
+		if c.Version == last.Version {
+			break
+		}
+		if i, seen := position[c.Version]; !seen || c.Version == "" {
+			position[c.Version], earlier = len(earlier), append(earlier, c)
+		} else if earlier[i].Restorable() != nil {
+			earlier[i] = c
+		}
+	}
+	taken := map[string]bool{last.Meta.VersionName: true}
+	for i, c := range slices.Backward(earlier) {
+		if taken[c.Meta.VersionName] {
+			earlier[i].Meta.VersionName = ""
+		}
+		taken[c.Meta.VersionName] = true
+	}
+	return earlier
+}
+
+// findRestored returns the IDs of the copies that other attempts have restored, and sets the base.
+func (v *versionRestore) findRestored(ctx context.Context) (map[string]bool, error) {
+	o, err := v.opts.Media.Acquire(ctx, v.rec)
+	if err != nil {
+		return nil, err
+	}
+	defer o.Release()
+	if err := v.checkIncomplete(ctx); err != nil {
+		return nil, err
+	}
+	restored := map[string]bool{}
+	for _, version := range naming.Visible(o.State()) {
+		if id := version.Props[propCopy]; id != v.job.CopyID {
+			restored[id], v.names[version.Name], v.base = true, true, version
+		} else if err := o.DeleteProtected(ctx, version.Number); err != nil { // An attempt died in its commit.
+			return nil, err
+		}
+	}
+	return restored, nil
+}
+
+// checkIncomplete ends the attempt if another one's commit has arrived. The next one finishes the job.
+func (v *versionRestore) checkIncomplete(ctx context.Context) error {
+	now, err := v.liveMedium(ctx, v.job)
+	if err == nil && settings.Incomplete.Of(now) == "" {
+		return fmt.Errorf("an earlier attempt has completed %q meanwhile: %w", now.Name, atoll.ErrConflict)
+	}
+	return err
+}
+
+// lease keeps retention from copies until release is called, if the store can be written.
+func (v *versionRestore) lease(ctx context.Context, copies []Copy) (release func()) {
+	var leased []string
+	for _, c := range filter(copies, func(c Copy) bool { return c.Meta.Scheduled }) {
+		if v.store.Lease(ctx, c.ID, uint64(v.rec.ID)) != nil {
+			break // The user was warned when the job began.
+		}
+		leased = append(leased, c.ID)
+	}
+	return func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
+		defer cancel()
+		for _, id := range leased {
+			_ = v.store.Release(ctx, id, uint64(v.rec.ID)) // A leftover lease expires.
+		}
+	}
+}
+
+// restoreVersion makes the next version, from the changes since the base if it can.
+func (v *versionRestore) restoreVersion(ctx context.Context, c Copy) error {
+	err := v.write(ctx, c, v.base)
+	if v.base.Number != 0 && lostCopy(err) { // The store may have lost only the base's copy.
+		err = v.write(ctx, c, medium.Version{})
+	}
+	return err
+}
+
+func (v *versionRestore) write(ctx context.Context, c Copy, base medium.Version) error {
+	// The first version is a full restore, so only that one resumes from a position.
+	position, resume := strings.CutPrefix(v.job.Position, c.ID+" ")
+	if resume = resume && v.base.Number == 0; !resume {
+		position = ""
+		if err := v.savePosition(ctx, ""); err != nil {
+			return err
+		}
+	}
+	pages, err := ingest.WritePages(ctx, v.opts.Media, v.rec, c.Meta.Layout, ingest.WriteOptions{Base: base.Number, Resume: resume})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = pages.Abort() }() // If a rollback fails, the next open repeats it.
+	if err := v.checkIncomplete(ctx); err != nil {
+		return err
+	}
+	before := v.sum
+	progress := func(p remote.Progress) {
+		v.sum = remote.Progress{Done: before.Done + p.Done, Total: before.Done + p.Total, Transferred: before.Transferred + p.Transferred}
+		v.job.progress(v.sum)
+	}
+	if base.Number != 0 {
+		err = v.store.RestoreChanges(ctx, base.Props[propCopy], c.ID, pages, progress)
+	} else {
+		save := func(position string) error { return v.savePosition(ctx, c.ID+" "+position) }
+		_, err = restorePages(ctx, v.store, c.ID, pages, remote.RestoreOptions{Progress: progress, Resume: position}, save)
+	}
+	if err != nil {
+		return err
+	}
+	return v.commit(ctx, c, pages)
+}
+
+func (v *versionRestore) savePosition(ctx context.Context, position string) error {
+	v.job.Position = position
+	_, err := v.update(ctx, v.job.RemoteJob, func(rec *catalog.RemoteJob) { rec.Position = position })
+	return err
+}
+
+// commit makes the version of a copy. The job's own copy also completes the medium.
+func (v *versionRestore) commit(ctx context.Context, c Copy, pages *ingest.PageWriter) error {
+	opts := volume.BackupOptions{Memo: restoredMemo(c, v.job.Remote), Props: map[string]string{propCopy: c.ID}}
+	if !v.names[c.Meta.VersionName] {
+		opts.Name = c.Meta.VersionName
+	}
+	commit := pages.CommitIntermediate
+	if c.ID == v.job.CopyID {
+		commit = pages.Commit
+	}
+	version, err := commit(ctx, opts)
+	if err == nil {
+		v.base = version
+	}
+	return err
+}
+
+func restoredMemo(c Copy, remote string) string {
+	return fmt.Sprintf("%s of %s from remote %s", c.Label(), c.Time.UTC().Format(time.RFC3339), remote)
+}

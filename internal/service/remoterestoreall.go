@@ -1,0 +1,181 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/offsite"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// maxClusterNotes bounds the notes about users, directories and rules.
+const maxClusterNotes = 1000
+
+// clusterRestore creates the users, directories and rules of a stored description. It changes
+// nothing that exists, and an entry that fails does not stop the others.
+type clusterRestore struct {
+	b      *Backend
+	remote string
+	out    *atollv1.RemoteTasks
+	// users has the names of the description's users, and media those of the live media to be restored.
+	users, media map[string]bool
+}
+
+// restoreCluster restores what the cluster of a plan's copies had besides media, and reports in out.
+// It comes before the media, so that none is ever there without its owner's restrictions.
+func (b *Backend) restoreCluster(ctx context.Context, store *offsite.Store, remote string, plan offsite.Plan, out *atollv1.RemoteTasks) {
+	r := &clusterRestore{b: b, remote: remote, out: out, users: map[string]bool{}, media: map[string]bool{}}
+	out.Cluster = &atollv1.RestoredCluster{}
+	c, note, err := store.ChooseCluster(ctx, b.cat.State().Cluster.ID.String(), plan.Clusters)
+	if r.leaveOut(err); note != "" {
+		r.note("%s", note)
+	}
+	if c == nil {
+		return
+	}
+	out.Cluster.Id, out.Cluster.Time = c.ID, timestamppb.New(c.Time)
+	for _, planned := range plan.Copies {
+		r.media[planned.Location.Name] = !planned.Location.Deleted
+	}
+	for _, u := range c.Users {
+		if err := r.restoreUser(ctx, u); err != nil {
+			r.leaveOut(fmt.Errorf("user %.80q: %w", u.Name, err))
+		}
+	}
+	if len(out.Cluster.Users) > 0 && !store.Encrypted() {
+		r.note(`an unencrypted store keeps no passwords or admins: see "atoll user passwd"`)
+	}
+	for _, d := range c.Directories {
+		r.leaveOut(r.restoreDirectory(ctx, d))
+	}
+	for _, rule := range c.Rules {
+		r.leaveOut(r.restoreRule(ctx, rule))
+	}
+}
+
+func (r *clusterRestore) note(format string, args ...any) {
+	if len(r.out.Notes) < maxClusterNotes {
+		r.out.Notes = append(r.out.Notes, fmt.Sprintf(format, args...))
+	}
+}
+
+// leaveOut records an error, if there is one.
+func (r *clusterRestore) leaveOut(err error) {
+	if err != nil {
+		r.out.Cluster.Omitted++
+		r.out.OmittedCode = cmp.Or(r.out.OmittedCode, api.KindName(err))
+		r.note("left out: %v", err)
+	}
+}
+
+func (r *clusterRestore) restoreUser(ctx context.Context, saved offsite.User) error {
+	u := catalog.User{
+		Name: saved.Name, Hash: saved.Hash, Strict: saved.Strict, Admin: saved.Admin,
+		Quota: max(saved.Quota, 0), Directory: saved.Directory, Created: saved.Created,
+	}
+	err := cmp.Or(r.b.checkNewUser(ctx, u.Name), checkNotAdmin(u))
+	if u.Directory != "" {
+		err = cmp.Or(err, catalog.ValidateDirectory(u.Directory))
+	}
+	if err != nil {
+		return err
+	}
+	r.users[u.Name] = true
+	if _, err = r.b.cat.CreateUser(ctx, u); err == nil {
+		r.out.Cluster.Users = append(r.out.Cluster.Users, u.Name)
+	}
+	if !errors.Is(err, atoll.ErrExist) {
+		return err
+	}
+	have, err := r.b.cat.User(ctx, u.Name)
+	if err == nil && !have.Created.Equal(u.Created) {
+		r.note("user %q is left as it is, and owns the restored media of that user", u.Name)
+	}
+	return err
+}
+
+func (r *clusterRestore) restoreDirectory(ctx context.Context, d offsite.Directory) error {
+	if err := cmp.Or(catalog.ValidateDirectory(d.Path), catalog.CheckUserName(d.Owner)); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(offsite.Directories(d.Path+"/"), func(path string) bool { return r.media[path] }) {
+		r.note("passed over: directory %q: a restored medium needs the name", d.Path)
+		return nil
+	}
+	e, err := r.b.cat.Entry(ctx, d.Path)
+	if e.Dir != nil && e.Dir.Owner != d.Owner {
+		r.note("directory %q is left as it is: it belongs to %q, not to %q", d.Path, e.Dir.Owner, d.Owner)
+	}
+	if e.Dir != nil || unlessMissing(err) != nil {
+		return err
+	}
+	// If the original cluster had the user too, an administrator there has given the directory away.
+	if top, _, _ := strings.Cut(d.Path, "/"); !r.users[top] {
+		if err := r.b.CheckReserved(ctx, d.Path, d.Owner); err != nil {
+			return err
+		}
+	}
+	if _, err := r.b.cat.MakeDirectory(ctx, d.Path, d.Owner, false); err != nil {
+		return err
+	}
+	r.out.Cluster.Directories++
+	return nil
+}
+
+// restoreRule adds a rule, paused. It never adds a remote: which addresses the servers contact,
+// and with which credentials, is not for a store to say.
+func (r *clusterRestore) restoreRule(ctx context.Context, saved offsite.SavedRule) error {
+	if _, err := settings.ParseSchedule(saved.Keep); err != nil {
+		return fmt.Errorf("rule %.80q: %w", saved.Name, err)
+	}
+	rule := catalog.RemoteRule{Name: saved.Name, Remote: r.remote, Paths: saved.Paths, Keep: saved.Keep, Paused: true}
+	if saved.Store != "" {
+		if rule.Remote = storeAt(r.b.cat.State(), saved.Store); rule.Remote == "" {
+			r.note("passed over: rule %.80q: add a remote for %.200q, and repeat the restore", saved.Name, saved.Store)
+			return nil
+		}
+	}
+	_, err := r.b.cat.AddRemoteRule(ctx, rule)
+	if err == nil {
+		r.out.Cluster.Rules = append(r.out.Cluster.Rules, rule.Name)
+	}
+	if !errors.Is(err, atoll.ErrExist) {
+		return err
+	}
+	have, err := r.b.cat.RemoteRule(ctx, rule.Name)
+	same := have.Remote == rule.Remote && have.Keep == rule.Keep && slices.Equal(have.Paths, rule.Paths)
+	if err == nil && !same {
+		r.note("rule %q is left as it is, and differs from the stored one", rule.Name)
+	}
+	return err
+}
+
+// storeAt returns the name of a store that has an address, or "".
+func storeAt(st *catalog.State, address string) string {
+	for _, name := range slices.Sorted(maps.Keys(st.Remotes)) {
+		if rec := st.Remotes[name]; rec.IsStore() && rec.Address == address {
+			return name
+		}
+	}
+	return ""
+}
+
+// checkVersionsRestore refuses earlier versions while an older server could take over the job, and drop them.
+func (b *Backend) checkVersionsRestore(q *atollv1.RestoreFromRemoteRequest) error {
+	if level := b.cat.State().Cluster.Level; q.Versions && level < catalog.LevelRules {
+		return api.WithHint(fmt.Errorf("restoring all versions needs format level %d, and the cluster has %d: %w", catalog.LevelRules, level, atoll.ErrVersion),
+			"upgrade all servers first")
+	}
+	return nil
+}
