@@ -15,6 +15,7 @@ import (
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/disks"
 	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/retry"
 )
 
 // What is found wrong with a medium is recorded in the catalog as a defect, so that it stays
@@ -55,9 +56,6 @@ func (s *Monitor) knownDefects(st *catalog.State) map[catalog.DefectKey]catalog.
 func (s *Monitor) checkOpenMedia(context.Context) {
 	found := s.volumes.MediaProblems()
 	for _, o := range s.volumes.Handles() {
-		if !o.Usable() {
-			continue
-		}
 		if err := o.Slot().Err(); err != nil && !errors.Is(err, atoll.ErrClosed) {
 			found = append(found, catalog.Problem{
 				Code: "medium-failed", Severity: catalog.SeverityCritical, Object: o.Name(), Private: true, Text: fmt.Sprintf("%q cannot be used: %v", o.Name(), err),
@@ -139,10 +137,10 @@ type defectMaintainer struct {
 	retry map[catalog.DefectKey]backoff
 }
 
-// backoff is when to try again, and the pause after that.
+// backoff is when to try again, and the pauses after that.
 type backoff struct {
-	at    time.Time
-	pause time.Duration
+	at     time.Time
+	pauses retry.Backoff
 }
 
 func (t *defectMaintainer) step(ctx context.Context) {
@@ -159,10 +157,10 @@ func (t *defectMaintainer) step(ctx context.Context) {
 	for key := range st.Defects {
 		r, known := old[key]
 		if !known || changed {
-			r = backoff{pause: defectRetry}
+			r = backoff{pauses: retry.NewBackoff(defectRetry, defectRetryMax)}
 		}
 		if !known && !changed && key.Code == catalog.DefectInDoubt {
-			r = backoff{time.Now().Add(unverifiedRetry), unverifiedRetry}
+			r = backoff{time.Now().Add(unverifiedRetry), retry.NewBackoff(unverifiedRetry, defectRetryMax)}
 		}
 		t.retry[key] = r
 	}
@@ -177,7 +175,8 @@ func (t *defectMaintainer) step(ctx context.Context) {
 		if err := t.maintain(ctx, key, d); err != nil && ctx.Err() == nil {
 			s.log.Debug("defect remains; retrying", "medium", key.Medium, "code", key.Code, "err", err)
 		}
-		t.retry[key] = backoff{time.Now().Add(r.pause), min(2*r.pause, defectRetryMax)}
+		r.at = time.Now().Add(r.pauses.Next())
+		t.retry[key] = r
 	}
 }
 

@@ -166,7 +166,7 @@ func (s *Monitor) KeepAllReplicas(ctx context.Context) {
 		if writes >= defectWrites || ctx.Err() != nil {
 			break
 		}
-		if !o.Usable() || !o.Medium().Serves() {
+		if !o.Medium().Serves() {
 			continue
 		}
 		_, wrote, kerr := s.keepReplicas(ctx, o)

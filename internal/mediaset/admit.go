@@ -74,5 +74,5 @@ func (o *Handle) importLocked() bool {
 
 // AnyImportLocked reports whether a medium that is open here is locked.
 func (v *Set) AnyImportLocked() bool {
-	return slices.ContainsFunc(v.Handles(), func(o *Handle) bool { return o.Usable() && o.importLocked() })
+	return slices.ContainsFunc(v.Handles(), func(o *Handle) bool { return o.importLocked() })
 }

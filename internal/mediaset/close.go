@@ -151,7 +151,7 @@ func (v *Set) repack(ctx context.Context, o *Handle) {
 // the key count in the head, so that the count can be read without opening the database.
 func (v *Set) closeEngine(ctx context.Context, o *Handle) error {
 	v.mu.Lock()
-	idle := o.refs == 0 // Without references, no restore or import is running.
+	idle := o.refs == 0 // Without references, no restore or database import is running.
 	v.mu.Unlock()
 	t, _ := o.slot.current()
 	err := o.slot.close(ctx)
@@ -203,7 +203,7 @@ func (v *Set) CloseID(ctx context.Context, id atoll.MediumID) bool {
 	if o != nil && o.leave != nil {
 		o.leave()
 	}
-	if o != nil && o.movable > 0 {
+	if o != nil && o.movable > 0 && o.slot.reopen != nil {
 		for _, release := range v.mu.wanted {
 			release()
 		}

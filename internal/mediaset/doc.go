@@ -10,8 +10,9 @@
 //   - A medium in use is not closed for a rename, a removal or a replacement. One in the
 //     trash is opened only for a check or to reclaim its space.
 //   - Two databases swap names only while both are closed (swap.go).
-//   - Whoever replaces a medium's contents takes it with Set.Exclusive, and ends whole or not at
-//     all, also by silence, a crash, or the loss of the lease (exclusive.go, rollback.go).
+//   - Whoever replaces a medium's contents in several steps takes it with Handle.Exclusive. With Rollback,
+//     that ends whole or not at all, also by a crash or the loss of the lease (exclusive.go, rollback.go).
+//   - Restoring a version is one atomic step. It is refused, as a swap is, while the medium is taken.
 //   - Set's mutex is held for memory work only.
 //
 // The package neither authorizes nor forwards: callers do that first.

@@ -72,6 +72,9 @@ func (o *Handle) Exclusive(ctx context.Context, opts ExclusiveOptions) (*Exclusi
 // claim makes x the medium's holder. It waits a little for the users of a volume, which may be leaving.
 func (x *Exclusive) claim(ctx context.Context) error {
 	busy := func(what string) error {
+		if x.o.slot.holder.Load() != nil {
+			return errImporting(x.o.medium.Info())
+		}
 		return api.WithHint(fmt.Errorf("volume %q %s: %w", x.o.name, what, atoll.ErrBusy), "disconnect its clients first")
 	}
 	for try := 0; ; try++ {

@@ -108,7 +108,7 @@ func (o *Handle) storeFailure() error { return cmp.Or(o.medium.Err(), o.volume.E
 
 // mustStayOpen reports whether closing an idle medium now could lose acknowledged writes.
 func (o *Handle) mustStayOpen() bool {
-	if !o.Usable() || !o.medium.Valid() {
+	if !o.usable() || !o.medium.Valid() {
 		return false
 	}
 	waiting, _ := o.volume.Backlog()
@@ -192,9 +192,6 @@ type backlog struct {
 func (v *Set) inspect(before map[*Handle]backlog, now time.Time) map[*Handle]backlog {
 	backlogs := map[*Handle]backlog{}
 	for _, o := range v.Handles() {
-		if !o.Usable() {
-			continue
-		}
 		if err := o.storeFailure(); err != nil {
 			v.log.Warn("medium failed; reopening", "medium", o.id, "name", o.name, "err", err)
 			o.Drop()

@@ -71,8 +71,8 @@ func (o *Handle) SetWork(rate int64) { o.work.Store(rate) }
 // Log returns a logger that names the medium.
 func (o *Handle) Log() *slog.Logger { return o.set.log.With("medium", o.id, "name", o.name) }
 
-// Usable reports whether a volume was opened and can be asked.
-func (o *Handle) Usable() bool {
+// usable reports whether a volume was opened and can be asked.
+func (o *Handle) usable() bool {
 	select {
 	case <-o.ready:
 		return o.err == nil
@@ -115,4 +115,4 @@ func Poll(ctx context.Context, o *Handle, ok func() bool) error {
 }
 
 // Recoding reports whether segments are being brought into the form that the medium's policy asks for.
-func (o *Handle) Recoding() bool { return o.Usable() && o.medium.Valid() && o.medium.Recoding() }
+func (o *Handle) Recoding() bool { return o.usable() && o.medium.Valid() && o.medium.Recoding() }

@@ -36,7 +36,7 @@ func (v *Set) HandOver(ctx context.Context, rec catalog.Medium, successor atoll.
 	case <-ctx.Done():
 		return fmt.Errorf("wait until it is open: %w", atoll.ErrTimeout)
 	}
-	if !o.Usable() {
+	if !o.usable() {
 		return nil
 	}
 	if err := v.leaveQuietly(ctx, o, force, func() {}); err != nil {

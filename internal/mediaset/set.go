@@ -171,7 +171,7 @@ func (v *Set) Has(id atoll.MediumID) bool {
 func (v *Set) Lookup(id atoll.MediumID) *Handle {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if o := v.mu.open[id]; o != nil && o.Usable() {
+	if o := v.mu.open[id]; o != nil && o.usable() {
 		return o
 	}
 	return nil
@@ -180,18 +180,23 @@ func (v *Set) Lookup(id atoll.MediumID) *Handle {
 // IsPrimary reports whether a medium is open here. One that only waits for another primary's end is not.
 func (v *Set) IsPrimary(id atoll.MediumID) bool { return v.Lookup(id) != nil }
 
-// Handles returns the media that are open or being opened.
+// Handles returns the media that are open.
 func (v *Set) Handles() []*Handle {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return slices.Collect(maps.Values(v.mu.open))
+	return usableOf(v.mu.open)
+}
+
+// usableOf leaves out the media that have not opened. Other packages never get such a handle.
+func usableOf(all map[atoll.MediumID]*Handle) []*Handle {
+	return slices.DeleteFunc(slices.Collect(maps.Values(all)), func(o *Handle) bool { return !o.usable() })
 }
 
 // Closing returns the media that are being closed.
 func (v *Set) Closing() []*Handle {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return slices.Collect(maps.Values(v.mu.ending))
+	return usableOf(v.mu.ending)
 }
 
 // OnClose calls fn when the set begins to close, unless stop is called first.

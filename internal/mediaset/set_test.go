@@ -59,6 +59,11 @@ func TestHandOverNeedsUsersThatFollow(t *testing.T) {
 		rec, next := s.create("disk", catalog.KindVolume), startServer(s.t, s.cluster, "second")
 		o := s.acquire(rec)
 		s.write(o, 'a')
+		time.AfterFunc(time.Millisecond, func() {
+			if !next.Has(rec.ID) || len(next.Handles()) > 0 {
+				s.t.Error("a medium that waits for its primary's end counts as open, or not as opening")
+			}
+		})
 		_, err := next.Acquire(ctx, rec)
 		s.want(err, ErrMoved)
 		s.want(s.HandOver(ctx, rec, next.session().ID(), false), atoll.ErrBusy)

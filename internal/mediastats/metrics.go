@@ -96,9 +96,6 @@ func (c mediaCollector) Collect(out chan<- prometheus.Metric) {
 	open := map[catalog.MediumKind]int64{}
 	segments := map[string]int{"open": 0, "sealed": 0, "coded": 0, "degraded": 0, "dropped": 0}
 	for _, o := range c.v.Handles() {
-		if !o.Usable() {
-			continue
-		}
 		rec := o.Medium().Info()
 		open[rec.Kind]++
 		if o.Import() != nil {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -190,9 +189,7 @@ func (s *Service) Run(ctx context.Context) {
 // wait for a count before each change.
 func (s *Service) tellDatabases() {
 	for _, o := range s.opts.Handles() {
-		if o.Usable() {
-			Of(o).NotifyEngine()
-		}
+		Of(o).NotifyEngine()
 	}
 }
 
@@ -204,11 +201,11 @@ func (a *Account) NotifyEngine() {
 	}
 }
 
-// UpdateAll brings the allowances of all open media up to date.
+// UpdateAll brings the accounts of all open media up to date.
 func (s *Service) UpdateAll(ctx context.Context) error {
 	users := map[string]*holdings{}
 	var errs []error
-	open := slices.DeleteFunc(s.opts.Handles(), func(o *mediaset.Handle) bool { return !o.Usable() })
+	open := s.opts.Handles()
 	ids := make([]atoll.MediumID, len(open))
 	for i, o := range open {
 		ids[i] = o.ID()
@@ -237,7 +234,7 @@ type holdings struct {
 	media map[atoll.MediumID]int64 // nil where there is no quota
 }
 
-// tallyOne brings the allowance of a medium, whose record is rec, up to date.
+// tallyOne brings the account of a medium, whose record is rec, up to date.
 func (s *Service) tallyOne(ctx context.Context, o *mediaset.Handle, rec catalog.Medium, users map[string]*holdings) error {
 	a := Of(o)
 	select {

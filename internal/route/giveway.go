@@ -57,7 +57,7 @@ func (rt *Router) giveWay(ctx context.Context) {
 		open := rt.volumes.Handles()
 		for i, h := range slices.Concat(open, rt.volumes.Closing()) {
 			switch {
-			case !h.Usable() || !h.Medium().Valid():
+			case !h.Medium().Valid():
 			case h.Medium().Stalled() >= maxStall:
 				start(&resigning, h, func(*catalog.Process) { rt.resign(ctx, h) })
 			case i < len(open):

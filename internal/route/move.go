@@ -94,7 +94,7 @@ func (rt *Router) LeaveAll() {
 	for _, o := range rt.volumes.Handles() {
 		used := o.InUse()
 		successor, ok := controller.Heir(rt.cat.State(), id, given)
-		if !used || !o.Usable() || !ok {
+		if !used || !ok {
 			continue
 		}
 		given[successor.ID] += o.Work() + 1

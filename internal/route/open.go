@@ -104,7 +104,9 @@ func (rt *Router) findAndOpen(ctx context.Context, r Request) (*Local, *Remote, 
 		rt.afterLookup()
 	}
 	local, remote, err := rt.openAtPrimary(ctx, rec, r)
-	if errors.Is(err, atoll.ErrNotExist) && r.ID == 0 && rt.Renamed(ctx, rec) { // Another medium may have replaced it.
+	// A server that forwards NBD sends a name but means one volume, so only the client's own server may retry.
+	byName := r.ID == 0 && r.Kind != catalog.KindVolume
+	if byName && errors.Is(err, atoll.ErrNotExist) && rt.Renamed(ctx, rec) { // Another medium may have replaced it.
 		err = mediaset.ErrRenamed
 	}
 	return local, remote, err
@@ -166,7 +168,7 @@ func (rt *Router) Find(ctx context.Context, r Request) (catalog.Medium, error) {
 		rec, err = rt.cat.Medium(ctx, r.ID)
 	} else {
 		rec, err = naming.Find(ctx, rt.cat, name)
-		if errors.Is(err, atoll.ErrNotExist) && r.Kind != catalog.KindVolume { // FindAny's error message says "volume".
+		if errors.Is(err, atoll.ErrNotExist) && r.Kind != catalog.KindVolume { // naming.Find's error message says "volume".
 			err = api.WithHint(fmt.Errorf("%s %q: %w", naming.KindName(r.Kind), name, atoll.ErrNotExist), fmt.Sprintf(`"atoll %s ls" lists those that exist`, r.Kind))
 		}
 	}

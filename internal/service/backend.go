@@ -338,10 +338,7 @@ func (b *Backend) parentName(ctx context.Context, p catalog.Parent) string {
 	if err != nil || m.State != catalog.MediumLive {
 		return fmt.Sprintf("%v@%d", p.Medium, p.Version)
 	}
-	for _, o := range b.volumes.Handles() {
-		if o.ID() != p.Medium || !o.Usable() {
-			continue
-		}
+	if o := b.volumes.Lookup(p.Medium); o != nil {
 		st := o.State()
 		if v := st.Find(p.Version); v != nil && !v.Hidden() {
 			return m.Name + "@" + naming.VersionLabel(*v)
@@ -396,7 +393,7 @@ func (b *Backend) describeAt(g localState, r catalog.Medium) *atollv1.Volume {
 	if r.Trash != nil {
 		v.Expires = timestamppb.New(r.Trash.Expires)
 	}
-	if o := g.open[r.ID]; o != nil && o.Usable() {
+	if o := g.open[r.ID]; o != nil {
 		size := v.SizeBytes
 		describeOpen(v, o)
 		if r.Kind != catalog.KindVolume {

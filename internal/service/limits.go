@@ -25,10 +25,8 @@ func (b *Backend) setLimitsHere(ctx context.Context, rec catalog.Medium, r *atol
 	if err != nil {
 		return nil, fmt.Errorf("limit volume %q: %w", r.Name, err)
 	}
-	for _, o := range b.volumes.Handles() {
-		if o.ID() == rec.ID && o.Usable() {
-			quota.Of(o).ApplyLimits(rec)
-		}
+	if o := b.volumes.Lookup(rec.ID); o != nil {
+		quota.Of(o).ApplyLimits(rec)
 	}
 	if m := quota.LimitsMessage(settings.Of(rec).Limits); m != nil {
 		return m, nil
@@ -57,14 +55,12 @@ func (b *Backend) setQuotaHere(ctx context.Context, rec catalog.Medium, r *atoll
 		return nil, fmt.Errorf("set the quota of %q: %w", r.Name, err)
 	}
 	out := &atollv1.Quota{Bytes: settings.Of(rec).Quota}
-	for _, o := range b.volumes.Handles() {
-		if o.ID() == rec.ID && o.Usable() {
-			if err := o.Volume().Checkpoint(ctx); err != nil {
-				return nil, err
-			}
-			out.UsedBytes, err = quota.Of(o).Recount(ctx, rec)
-			return out, err
+	if o := b.volumes.Lookup(rec.ID); o != nil {
+		if err := o.Volume().Checkpoint(ctx); err != nil {
+			return nil, err
 		}
+		out.UsedBytes, err = quota.Of(o).Recount(ctx, rec)
+		return out, err
 	}
 	all, err := b.cat.Usages(ctx, rec.Owner)
 	out.UsedBytes = all[rec.ID]

@@ -57,9 +57,6 @@ func (b *Backend) ownLoad() []*atollv1.MediumLoad {
 	g := b.localState()
 	where := b.session().Process().Host
 	for _, o := range g.open {
-		if !o.Usable() {
-			continue
-		}
 		st := o.Volume().Stats()
 		out = append(out, &atollv1.MediumLoad{
 			Name: o.Name(), Server: where, Reads: uint64(st.Reads), Writes: uint64(st.Writes), ReadBytes: uint64(st.ReadBytes),

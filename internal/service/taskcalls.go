@@ -87,9 +87,6 @@ func (b *Backend) volumeTasks() (out []taskHandle) {
 			Done: done, Total: total, Unit: unit, State: taskRunning, Started: timestamppb.New(since)}})
 	}
 	for _, o := range b.volumes.Handles() {
-		if !o.Usable() {
-			continue
-		}
 		if s := o.Import(); s != nil {
 			add(o, "import", s.ID(), "import to "+o.Name(), s.Written(), 0, "bytes", s.Begun())
 		}

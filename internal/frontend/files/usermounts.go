@@ -56,7 +56,7 @@ func (f *Mounts) remoteUserOf(r *http.Request, name string) (remoteUser *fuse.Re
 // openForUser opens a file system for a mount with the rights of the caller.
 func (f *Mounts) openForUser(r *http.Request, name, path string) (*route.Local, fuse.Options, error) {
 	remoteUser, owner, err := f.remoteUserOf(r, name)
-	o := fuse.Options{Name: name, Guest: remoteUser, Owner: owner, Patient: isNodeMount(r), Log: f.log}
+	o := fuse.Options{Name: name, RemoteUser: remoteUser, Owner: owner, Patient: isNodeMount(r), Log: f.log}
 	if err != nil {
 		return nil, o, err
 	}

@@ -24,8 +24,7 @@ func openAt(t *testing.T, s *server.Server, name string) {
 	c := client(t, s)
 	eventually(t, "the volume has moved", func() bool {
 		_, err := c.Volumes.MoveVolume(t.Context(), &atollv1.MoveVolumeRequest{Name: name, To: s.APIAddr()})
-		o, ok := clienttest.Handle(s, name)
-		return err == nil && ok && o.Usable()
+		return err == nil && clienttest.IsOpen(s, name)
 	})
 }
 

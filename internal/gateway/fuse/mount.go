@@ -35,8 +35,8 @@ type Options struct {
 	Flags uintptr
 	// AllowOther lets users other than the one who mounts in (always for root).
 	AllowOther bool
-	// Guest is who mounts with Relay and is served by Serve, if that is not an administrator.
-	Guest *RemoteUser
+	// RemoteUser is who mounts with Relay and is served by Serve, if that is not an administrator.
+	RemoteUser *RemoteUser
 	// Uncovered is the error of an earlier Replace, whose fence the new mount needs; or nil.
 	Uncovered *UncoveredError
 	// Versions are shown in the directory .versions; nil: there is none.

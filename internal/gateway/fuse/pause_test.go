@@ -166,7 +166,7 @@ func (s *script) says(line, want string) {
 func TestResume(t *testing.T) {
 	tiertest.Standard(t)
 	p := newPrimary(t)
-	mounts := []*moving{p.mount(false, Options{}), p.mount(false, Options{}), p.mount(true, Options{}), p.mount(true, Options{Guest: &RemoteUser{}})}
+	mounts := []*moving{p.mount(false, Options{}), p.mount(false, Options{}), p.mount(true, Options{}), p.mount(true, Options{RemoteUser: &RemoteUser{}})}
 	var shells []*script
 	for i, m := range mounts {
 		shells = append(shells, startScript(t, m.Dir()))
@@ -179,7 +179,7 @@ func TestResume(t *testing.T) {
 			shells[i].begin(fmt.Sprint("echo ", round, " >&4; cat <&5; head -c 1100K /dev/zero >large; wc -c <large"))
 		}
 		for _, m := range mounts {
-			no(t, m.resume(remote || m.o.Guest != nil))
+			no(t, m.resume(remote || m.o.RemoteUser != nil))
 		}
 		for _, s := range shells {
 			s.expect(fmt.Sprint(round, " ", 1100<<10))
@@ -329,7 +329,7 @@ func TestGuestTickets(t *testing.T) {
 	} {
 		bad := *m.paused.ticket
 		change(&bad)
-		conn := p.dial(Options{Guest: &RemoteUser{}, Owner: "user a"})
+		conn := p.dial(Options{RemoteUser: &RemoteUser{}, Owner: "user a"})
 		if presentTicket(conn, &bad) == nil {
 			t.Errorf("resumed with %s", what)
 		}

@@ -35,7 +35,7 @@ func serveAs(t *testing.T, f *fs.FS, remoteUser *RemoteUser) (conn net.Conn, wai
 	server, err := l.Accept()
 	no(t, err)
 	done := make(chan error, 1)
-	go func() { done <- Serve(context.Background(), f, server, Options{Guest: remoteUser}) }()
+	go func() { done <- Serve(context.Background(), f, server, Options{RemoteUser: remoteUser}) }()
 	return conn, func() error { return <-done }
 }
 
@@ -43,7 +43,7 @@ func serveAs(t *testing.T, f *fs.FS, remoteUser *RemoteUser) (conn net.Conn, wai
 func TestRemoteUserGainsNoPrivileges(t *testing.T) {
 	f, near := mounted(t)
 	conn, wait := serveRemoteUser(t, f)
-	m, err := Relay(conn, t.TempDir(), Options{Name: "guest", Guest: &RemoteUser{}})
+	m, err := Relay(conn, t.TempDir(), Options{Name: "guest", RemoteUser: &RemoteUser{}})
 	no(t, err)
 	defer func() { no(t, errors.Join(m.Abort(), wait())) }()
 	shell(t, near.Dir(), "mkdir d; chown 7:8 d; mknod dev c 1 3; for f in write cut zero copy; do echo 1 >$f; chmod 6755 $f; done")
@@ -166,7 +166,7 @@ func TestRemoteUserLocksInVersions(t *testing.T) {
 	f, err := fs.Open(t.Context(), newVolume(t).Volume, fs.Options{})
 	no(t, err)
 	defer func() { no(t, f.Close(t.Context())) }()
-	s, err := newResponder(f, Options{far: true, Log: slog.New(slog.DiscardHandler), Timeout: time.Minute, Root: fs.Root, Guest: &RemoteUser{}, Versions: &Versions{
+	s, err := newResponder(f, Options{far: true, Log: slog.New(slog.DiscardHandler), Timeout: time.Minute, Root: fs.Root, RemoteUser: &RemoteUser{}, Versions: &Versions{
 		Find: func(string) (uint64, error) { return 1, nil },
 		Open: func(context.Context, uint64) (*fs.FS, func(), error) { return f, func() {}, nil },
 	}}, link{lock: newMirror("").lockFor}, nil)

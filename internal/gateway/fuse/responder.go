@@ -88,7 +88,7 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 	if o.Versions != nil {
 		r.past = newPast(*o.Versions)
 	}
-	if o.Guest != nil {
+	if o.RemoteUser != nil {
 		r.maxLocks = maxUserLocks
 	}
 	attached := make(chan struct{})
@@ -113,8 +113,8 @@ func newResponder(f *fs.FS, o Options, l link, t *ticket) (*responder, error) {
 		s.recovery = &recovery{responder: s, client: client, changed: map[fs.Change]bool{}, modes: map[uint64]uint32{}}
 	}
 	var answers gofuse.RawFileSystem = fenced{r, o.fence}
-	if o.Guest != nil { // A guest's relay applies the fence.
-		answers = &remoteUserFS{raw: r, owner: gofuse.Owner{Uid: o.Guest.UID, Gid: o.Guest.GID}, keepOwners: o.Guest.KeepOwners}
+	if o.RemoteUser != nil { // A guest's relay applies the fence.
+		answers = &remoteUserFS{raw: r, owner: gofuse.Owner{Uid: o.RemoteUser.UID, Gid: o.RemoteUser.GID}, keepOwners: o.RemoteUser.KeepOwners}
 	}
 	s.raw, s.library = r, gofuse.NewProtocolServer(answers, mountOptions(o, r.asks))
 	s.wg.Go(func() { r.tend(o.Timeout) })

@@ -71,7 +71,7 @@ func Serve(ctx context.Context, f *fs.FS, conn net.Conn, o Options) error {
 	}
 	c.pause = sync.OnceFunc(func() { close(c.pausing) })
 	limit := maxMessage
-	if o.Guest != nil {
+	if o.RemoteUser != nil {
 		c.guard, limit = newScreen(), farMessage
 	}
 	c.hangUp = sync.OnceFunc(func() {

@@ -26,7 +26,7 @@ type pair [2]*crashing
 
 func newPair(t *testing.T) pair {
 	p := newPrimary(t)
-	return pair{p.mountCrashing(t, false, Options{}), p.mountCrashing(t, false, Options{Guest: &RemoteUser{}, Owner: "alice"})}
+	return pair{p.mountCrashing(t, false, Options{}), p.mountCrashing(t, false, Options{RemoteUser: &RemoteUser{}, Owner: "alice"})}
 }
 
 // crash ends the primary in the middle of its work, and recovers both mounts at the next one.
@@ -220,7 +220,7 @@ func TestGuestJournalIsScreened(t *testing.T) {
 		},
 		"another user's session": nil,
 	} {
-		c := newPrimary(t).mountCrashing(t, false, Options{Guest: &RemoteUser{}, Owner: "alice"})
+		c := newPrimary(t).mountCrashing(t, false, Options{RemoteUser: &RemoteUser{}, Owner: "alice"})
 		c.stopCheckpoints()
 		c.stopCheckpoints = func() {}
 		startScript(t, c.Dir()).says(": >a", "")

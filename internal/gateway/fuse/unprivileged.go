@@ -61,10 +61,10 @@ func mountDevice(dir string, o Options, maxRead int) (int, error) {
 		flags |= unix.MS_RDONLY
 	}
 	data := fmt.Sprintf("fd=%d,rootmode=40000,user_id=0,max_read=%d,default_permissions", dev, maxRead)
-	if o.Guest == nil {
+	if o.RemoteUser == nil {
 		data += ",group_id=0,allow_other"
 	} else {
-		data += fmt.Sprintf(",group_id=%d", o.Guest.GID)
+		data += fmt.Sprintf(",group_id=%d", o.RemoteUser.GID)
 	}
 	if err := unix.Mount(cmp.Or(o.Name, "atoll"), dir, kernelType, flags, data); err != nil {
 		return 0, errors.Join(err, unix.Close(dev))
