@@ -217,7 +217,7 @@ func (a *App) relay(ctx context.Context, req *atollv1.MountRequest, uncovered *f
 		} else if st, err := os.Stat(req.Dir); err != nil || !st.IsDir() {
 			return errors.Join(api.WithHint(fmt.Errorf("mount on %s: no such directory: %w", req.Dir, atoll.ErrNotExist), "mkdir -p "+req.Dir), conn.Close())
 		}
-		m, err = fuse.Relay(conn, req.Dir, fuse.Options{Name: req.Name, ReadOnly: readOnly, Flags: flags, Guest: guest, Uncovered: uncovered})
+		m, err = fuse.Relay(conn, req.Dir, fuse.Options{Name: req.Name, ReadOnly: readOnly, Flags: flags, RemoteUser: guest, Uncovered: uncovered})
 		return err
 	})
 	return m, err
