@@ -223,6 +223,14 @@ func (u *upgrade) serveFrom(primary int) {
 	}
 }
 
+// addRule adds a store, unless it exists, and a rule for all media. It returns the first failure.
+func (u *upgrade) addRule(store string) result {
+	if r := u.all[0].try("remote", "add", "vault", store, "--unencrypted"); r.code != 0 && r.code != 4 {
+		return r
+	}
+	return u.all[0].try("remote", "rule", "set", "all", "vault", "--all", "--keep", longRule(0))
+}
+
 // checkUsers checks that a request keeps its user when a server forwards it.
 func (u *upgrade) checkUsers(server int) {
 	u.t.Helper()
@@ -330,7 +338,7 @@ func testRollingUpgrade(t *testing.T, released string) {
 	u.each(func(w *recordWriter) { load.Go(func() { w.run(ctx, t) }) })
 
 	u.serveFrom(0)
-	before := routes(t, u.all[0])
+	before, store := routes(t, u.all[0]), tempDir(t)
 	for i, s := range u.all {
 		s.stop()
 		s.program = atollPath
@@ -339,8 +347,13 @@ func testRollingUpgrade(t *testing.T, released string) {
 		u.serveFrom(i)
 		if i+1 < upgradeServers {
 			u.serveFrom(i + 1)
+			if r := u.addRule(store); !strings.Contains(r.err, "format level") {
+				t.Errorf("a rule beside a released server: exit code %d: %s", r.code, r.err)
+			}
 		}
 	}
+	eventually(t, "the upgraded cluster takes a rule", func() bool { return u.addRule(store).code == 0 })
+	u.all[0].awaitGroup(0, upgradeVolume, upgradeFiles, upgradeDatabase)
 	for route, got := range routes(t, u.all[0]) {
 		// The releases differ in how they refuse a GET of the socket's root.
 		refusedStill := strings.HasPrefix(before[route], "404") && strings.HasPrefix(got, "405")

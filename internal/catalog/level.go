@@ -44,6 +44,10 @@ const LevelUserDirectory = 5
 // older leader would not follow.
 const LevelRules = 6
 
+// LevelPages is the newest level that has changed what the pages of a medium can hold. Copies and
+// mirrors ask no more of the cluster that receives them.
+const LevelPages = 5
+
 // LevelFor returns the level that the cluster can have now: the newest that every server
 // that runs knows, if none can be away, else what it has. Nodes that are down, of servers
 // that may come back as they were, hold it up until they are removed.

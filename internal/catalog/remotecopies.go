@@ -38,7 +38,10 @@ type RemoteCopy struct {
 	Scheduled bool   `json:"scheduled,omitempty"`
 	Keep      string `json:"keep,omitempty"`
 	// Wanted is the newest version that the schedule has made, until it is copied.
-	Wanted uint64 `json:"wanted,omitempty"`
+	Wanted      uint64    `json:"wanted,omitempty"`
+	WantedGroup CopyGroup `json:"wantedGroup,omitzero"`
+	// Rule names the rule that copies the medium instead of its schedule, and sets Keep and Interval.
+	Rule string `json:"rule,omitempty"`
 
 	// Last is the newest good copy; zero before the first.
 	Last GoodCopy `json:"last,omitzero"`
@@ -131,8 +134,10 @@ func (st *State) CopiesOf(id atoll.MediumID) map[string]RemoteCopy {
 // to be copied, and the last good copies, with which the next are compared.
 func (st *State) VersionsForRemotes(id atoll.MediumID) map[uint64]bool {
 	needed := map[uint64]bool{}
-	for _, c := range st.CopiesOf(id) {
-		needed[c.Last.Version], needed[c.Wanted] = true, true
+	for remote, c := range st.CopiesOf(id) {
+		if st.Remotes[remote].IsStore() { // A mirror's record says which versions it needs.
+			needed[c.Last.Version], needed[c.Wanted] = true, true
+		}
 	}
 	for _, j := range st.RemoteJobs {
 		if j.Kind == JobCopy && j.Medium == id && j.Active() {

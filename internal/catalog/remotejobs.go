@@ -35,6 +35,9 @@ type RemoteJob struct {
 	Name      string         `json:"name,omitempty"`      // Name is the medium's name.
 	Version   uint64         `json:"version,omitempty"`   // This is the version to copy or restore.
 	Scheduled bool           `json:"scheduled,omitempty"` // The copy is subject to retention.
+	// Rule names the rule that has started a copy, and Group is the group that the copy belongs to.
+	Rule  string    `json:"rule,omitempty"`
+	Group CopyGroup `json:"group,omitzero"`
 	// CopyID names the copy in the store that is restored or verified, or that a copy has made.
 	CopyID string `json:"copy,omitempty"`
 	// Source restricts a verification to the copies of one medium, as the store names it.

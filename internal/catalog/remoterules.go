@@ -37,14 +37,28 @@ type RemoteRule struct {
 type RuleState struct {
 	// Since is when the rule was added or last resumed.
 	Since time.Time `json:"since,omitzero"`
+	// Last is when the rule last began to copy its media. If it is zero, the rule is due.
+	Last time.Time `json:"last,omitzero"`
+	// Partial says that not all media have got a job of that group, and Error says why.
+	Partial bool   `json:"partial,omitempty"`
+	Error   string `json:"error,omitempty"`
 }
 
 // Covers reports whether the rule applies to the medium that has a name.
-func (r RemoteRule) Covers(name string) bool {
-	return len(r.Paths) == 0 || slices.ContainsFunc(r.Paths, func(path string) bool {
-		rest, found := strings.CutPrefix(name, path)
-		return found && (rest == "" || rest[0] == '/')
-	})
+func (r RemoteRule) Covers(name string) bool { return r.match(name) >= 0 }
+
+// match returns the length of the rule's longest path that covers a name, or -1.
+func (r RemoteRule) match(name string) int {
+	if len(r.Paths) == 0 {
+		return 0
+	}
+	longest := -1
+	for _, path := range r.Paths {
+		if rest, found := strings.CutPrefix(name, path); found && (rest == "" || rest[0] == '/') {
+			longest = max(longest, len(path))
+		}
+	}
+	return longest
 }
 
 func (r RemoteRule) validate() error {
@@ -126,4 +140,30 @@ func (st *State) RulesFor(remote string) (rules []RemoteRule) {
 	}
 	slices.SortFunc(rules, func(a, b RemoteRule) int { return strings.Compare(a.Name, b.Name) })
 	return rules
+}
+
+// RuleOf returns the rule that copies the medium with a name to a remote. Of the active rules that
+// cover it, that is the one with the longest matching path.
+func (st *State) RuleOf(remote, name string) (rule RemoteRule, found bool) {
+	best := -1
+	for _, r := range st.RemoteRules {
+		if r.Remote != remote || r.Paused {
+			continue
+		}
+		if n := r.match(name); n > best || n == best && r.Name < rule.Name {
+			rule, best = r, n
+		}
+	}
+	return rule, best >= 0
+}
+
+// Protects reports whether an active rule, a remote schedule or a mirror covers a medium.
+func (st *State) Protects(m Medium) bool {
+	for remote := range st.Remotes {
+		if _, ruled := st.RuleOf(remote, m.Name); ruled || st.RemoteCopies[RemoteCopyKey{m.ID, remote}].Scheduled {
+			return true
+		}
+	}
+	_, mirrored := st.MirrorOf(m.ID)
+	return mirrored
 }

@@ -27,11 +27,11 @@ encrypted, and restore onto any cluster with the address and the key. These
 commands are for administrators.`,
 		Example: `  atoll remote keygen /etc/atoll/vault.key
   atoll remote add vault /mnt/nas/atoll --key-file /etc/atoll/vault.key
-  atoll remote copy vault disk1
+  atoll remote rule set nightly vault --all --keep daily=30
   atoll remote restore vault disk1 --as disk1-restored`,
 		GroupID: groupVersions,
 	}
-	cmd.AddCommand(a.remoteKeygen(), a.remoteAdd(), a.remoteList(), a.remoteStatus(), a.remoteLimit(), a.remoteRemove(),
+	cmd.AddCommand(a.remoteKeygen(), a.remoteAdd(), a.remoteList(), a.remoteStatus(), a.remoteLimit(), a.remoteRemove(), a.remoteRule(),
 		a.remoteCopy(), a.remoteSchedule(), a.remoteCopies(), a.remoteVerify(), a.remoteRestore(), a.remoteForget(), a.remotePrune())
 	return cmd
 }
@@ -237,7 +237,7 @@ func (a *App) remoteStatus() *cobra.Command {
 
 func (a *App) printCopyStates(media []*atollv1.CopyState) {
 	if len(media) == 0 {
-		a.Hint(`no medium has a copy; see "atoll remote copy" and "atoll remote schedule"`)
+		a.Hint(`no medium has a copy; see "atoll remote copy" and "atoll remote rule"`)
 		return
 	}
 	var rows [][]string

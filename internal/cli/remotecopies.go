@@ -77,7 +77,11 @@ func (a *App) remoteSchedule() *cobra.Command {
 beginning with the newest one. --keep says how many copies stay there, written
 like a schedule: "daily=30,monthly=12" keeps the last copy of each of 30 days
 and 12 months. The default is the medium's schedule as it is now. The space of
-the other copies is freed.`,
+the other copies is freed.
+
+Media whose schedules have the same interval are copied as of one instant. The
+setting stays with a medium, not with its name; "atoll remote rule" also covers
+media that come later.`,
 		Example: `  atoll schedule disk1 hourly=24
   atoll remote schedule vault disk1 --keep hourly=24,daily=30
   atoll remote schedule vault disk1 --off`,
@@ -88,9 +92,14 @@ the other copies is freed.`,
 			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 				out := &atollv1.ListRemotesResponse{}
 				var failure error
-				for _, name := range volumeNames(args[1:]) {
+				names := volumeNames(args[1:])
+				for i, name := range names {
+					q := &atollv1.SetRemoteScheduleRequest{Remote: args[0], Name: name, Keep: keep, Off: off}
+					if i == len(names)-1 {
+						q.Together = names
+					}
 					ctx, cancel := context.WithTimeout(ctx, a.Timeout)
-					r, err := c.Remotes.SetRemoteSchedule(ctx, &atollv1.SetRemoteScheduleRequest{Remote: args[0], Name: name, Keep: keep, Off: off})
+					r, err := c.Remotes.SetRemoteSchedule(ctx, q)
 					cancel()
 					if failure = err; err != nil {
 						break

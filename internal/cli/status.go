@@ -77,6 +77,7 @@ func (a *App) printStatus(s *atollv1.GetStatusResponse) {
 	for _, r := range s.Remotes {
 		a.Wrapped("remote     ", remoteLine(r))
 	}
+	a.printUnprotected("           ", s.Unprotected)
 	for _, k := range s.Kept {
 		fmt.Fprintf(a.Out, "kept       %s\n", a.keptLine(k))
 	}

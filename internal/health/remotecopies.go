@@ -44,6 +44,8 @@ func copyProblems(st *catalog.State, now time.Time) (out []catalog.Problem) {
 			_, subject := oldestOf(copies)
 			add("copy-failed", catalog.SeverityNote, fmt.Sprintf("the last copy of %s to remote %s failed", subject, remote),
 				fmt.Sprintf("%q shows why", "atoll remote status "+remote))
+		} else if slices.ContainsFunc(st.RulesFor(remote), func(r catalog.RemoteRule) bool { return !r.Paused && r.State.Error != "" }) {
+			add("copy-failed", catalog.SeverityNote, fmt.Sprintf("the last group of copies to remote %s is incomplete", remote), `"atoll remote rule ls" shows why`)
 		}
 	}
 	return out

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/atollstore/atoll/internal/atoll"
 	"github.com/atollstore/atoll/internal/catalog"
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/medium"
 	"github.com/atollstore/atoll/internal/medium/volume"
-	"github.com/atollstore/atoll/internal/naming"
 	"github.com/atollstore/atoll/internal/settings"
 )
 
@@ -24,7 +24,7 @@ type Layout struct {
 	Kind catalog.MediumKind `json:"kind"`
 	// Size is that of the volume. A file system or database has a large one, which is nearly all holes.
 	Size int64 `json:"size"`
-	// Level is the format level of the cluster that wrote the pages.
+	// Level is the format level of the cluster that wrote the pages, at most catalog.LevelPages.
 	Level    int               `json:"level"`
 	Keyspace settings.Keyspace `json:"keyspace,omitempty"` // Only a database has one.
 	// ImageSize is the exact size that clients noted for a volume, in decimal.
@@ -77,8 +77,12 @@ func ReadPages(ctx context.Context, media *mediaset.Set, id atoll.MediumID, spec
 // Version returns the version that is open.
 func (r *PageReader) Version() medium.Version { return r.view.Version() }
 
-// Versions returns the versions of the medium that users saw when it was opened.
-func (r *PageReader) Versions() []medium.Version { return naming.Visible(r.view.State()) }
+// Versions returns the versions of the medium that users saw, or a mirror kept, when it was opened.
+func (r *PageReader) Versions() []medium.Version {
+	return slices.DeleteFunc(slices.Clone(r.view.State().Versions), func(v medium.Version) bool {
+		return v.Hidden() && (v.Props[PropMirrorSnapshot] == "" || v.Flags&medium.FlagDeleting != 0)
+	})
+}
 
 // Layout returns what WritePages needs to know about the version.
 func (r *PageReader) Layout() Layout { return r.layout }
@@ -128,7 +132,7 @@ func (r *PageReader) Close() (err error) {
 
 // LayoutOf returns the layout of a medium's working state.
 func LayoutOf(cat *catalog.Catalog, rec catalog.Medium) Layout {
-	l := Layout{Kind: rec.Kind, Size: rec.Size, Level: cat.State().Cluster.Level}
+	l := Layout{Kind: rec.Kind, Size: rec.Size, Level: min(cat.State().Cluster.Level, catalog.LevelPages)}
 	if rec.Kind == catalog.KindDB {
 		l.Keyspace = settings.Of(rec).Keyspace
 	}

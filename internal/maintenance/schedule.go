@@ -62,15 +62,30 @@ func (w *Worker) RunSchedules(ctx context.Context, now time.Time) error {
 		return err
 	}
 	var errs []error
+	var batches []*batch
 	for _, s := range all {
+		d, err := w.checkSchedule(ctx, s, now)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if errs = append(errs, scheduleError(s, err)); d != nil {
+			batches = addToBatch(batches, *d)
+		}
+	}
+	for _, b := range batches {
 		if ctx.Err() != nil {
 			break
 		}
-		if err := w.runSchedule(ctx, s, now); err != nil {
-			errs = append(errs, fmt.Errorf("schedule of medium %v: %w", s.Medium, err))
-		}
+		errs = append(errs, w.runBatch(ctx, b, now))
 	}
 	return errors.Join(errs...)
+}
+
+func scheduleError(s catalog.Schedule, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("schedule of medium %v: %w", s.Medium, err)
 }
 
 // rewindEvery is how often schedules are checked for timestamps in the future.
@@ -95,59 +110,28 @@ func (w *Worker) RewindSchedules(ctx context.Context, now time.Time) error {
 	return err
 }
 
-// runSchedule creates the version that a schedule has due, and applies its retention. It records the attempt
-// first, so that an unreachable medium is retried only after retrySchedule.
-func (w *Worker) runSchedule(ctx context.Context, s catalog.Schedule, now time.Time) error {
+// checkSchedule returns nil unless a schedule wants a version now. It removes the schedule of a deleted medium.
+func (w *Worker) checkSchedule(ctx context.Context, s catalog.Schedule, now time.Time) (*dueSchedule, error) {
 	rules, err := settings.ParseSchedule(s.Spec)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	want := due(rules, s.Last, now)
 	if len(want) == 0 || now.Before(s.NotBefore) {
-		return nil
+		return nil, nil
 	}
 	m, err := w.cat.Medium(ctx, s.Medium)
 	if errors.Is(err, atoll.ErrNotExist) || err == nil && m.State != catalog.MediumLive && m.State != catalog.MediumTrashed {
-		return w.cat.SetSchedule(ctx, s.Medium, "")
+		return nil, w.cat.SetSchedule(ctx, s.Medium, "")
 	}
 	if err != nil || m.State == catalog.MediumTrashed || mediaset.Receiving(m) {
-		return err
+		return nil, err
 	}
-	if s, err = w.cat.NoteSchedule(ctx, s, nil, now.Add(retrySchedule)); err != nil {
-		return err // Another leader may be running the schedule.
+	d := &dueSchedule{Schedule: s, medium: m, rules: rules, done: map[string]time.Time{}, remotes: w.storesFollowing(m.ID)}
+	for _, r := range want {
+		d.done[r.Name] = now
 	}
-	names := make([]string, len(want))
-	done := map[string]time.Time{}
-	for i, r := range want {
-		names[i], done[r.Name] = r.Name, now
-	}
-	made, err := w.opts.Versions.CreateVersion(ctx, &atollv1.CreateVersionRequest{
-		Media: []string{m.Name}, Memo: "by schedule", Properties: map[string]string{PropMadeBy: strings.Join(names, ",")},
-	})
-	if err != nil {
-		return err
-	}
-	if err := w.wantCopies(ctx, m, made.Versions[0].Number); err != nil {
-		return err
-	}
-	if _, err := w.cat.NoteSchedule(ctx, s, done, time.Time{}); err != nil {
-		return err
-	}
-	return w.thin(ctx, m, rules)
-}
-
-// wantCopies has a version copied to the stores that follow the medium's schedule.
-func (w *Worker) wantCopies(ctx context.Context, m catalog.Medium, version uint64) error {
-	for remote, c := range w.cat.State().CopiesOf(m.ID) {
-		if !c.Scheduled {
-			continue
-		}
-		_, err := w.cat.UpdateRemoteCopy(ctx, m, remote, func(c *catalog.RemoteCopy) { c.Wanted = version })
-		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
-			return err
-		}
-	}
-	return nil
+	return d, nil
 }
 
 // retrySchedule is the delay before a failed scheduled version is retried.

@@ -19,7 +19,7 @@ import (
 
 // Versions is the part of the control API that schedules use.
 type Versions interface {
-	CreateVersion(context.Context, *atollv1.CreateVersionRequest) (*atollv1.CreateVersionResponse, error)
+	SnapshotAvailable(ctx context.Context, media []catalog.Medium, memo string, props map[string]string) ([]*atollv1.Version, []error)
 	ListVersions(context.Context, *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error)
 	DeleteVersion(context.Context, *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error)
 }

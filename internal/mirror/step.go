@@ -148,7 +148,11 @@ func (g *Manager) stepHere(ctx context.Context, o *mediaset.Handle, r *atollv1.S
 	if err := g.applyRole(ctx, m, o, have); err != nil {
 		return err
 	}
+	copied := g.cat.State().VersionsForRemotes(o.ID())
 	for _, number := range surplus(m, o.ID(), have) {
+		if copied[number] && m.Role != catalog.MirrorRemoving {
+			continue // A copy to a store reads the version, or the next one compares with it.
+		}
 		if st := o.State(); st.Find(number) == nil || st.Find(number).Flags&medium.FlagInternal == 0 {
 			continue // The version was revealed, and now belongs to the medium's owner.
 		}

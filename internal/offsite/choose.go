@@ -166,6 +166,8 @@ type Plan struct {
 	Missing []error
 	// Notes name the other media that are left out, and what else a user should know.
 	Notes []string
+
+	groups map[string]*group // groups says from which group each source is taken.
 }
 
 // LeaveOut records why the medium at a location is not restored from its newest copy.
@@ -177,7 +179,7 @@ func (p *Plan) LeaveOut(l Location, why error) {
 	}
 }
 
-// All plans the restore of each medium's newest intact copy, under its last known name.
+// All plans the restore of each medium's newest intact copy, or of that in its group, under its last known name.
 func (ch Chooser) All() (p Plan, err error) {
 	if len(ch.media) == 0 {
 		return p, fmt.Errorf("remote %q has no copies to restore: %w", ch.remote, atoll.ErrNotExist)
@@ -185,6 +187,7 @@ func (ch Chooser) All() (p Plan, err error) {
 	if len(ch.until(ch.media)) == 0 {
 		return p, ch.tooEarly("copy", ch.media)
 	}
+	ch.chooseGroups(&p)
 	byName, present := map[string][]history{}, map[string]bool{}
 	for _, whole := range ch.media {
 		early := ch.until([]history{whole})
@@ -212,7 +215,7 @@ func (ch Chooser) All() (p Plan, err error) {
 	}
 	deleted := filter(p.Copies, func(c Copy) bool { return c.Location.Deleted })
 	p.Copies = append(filter(p.Copies, func(c Copy) bool { return !c.Location.Deleted }), deleted...)
-	p.Notes = append(p.Notes, ch.tornGroups(p.Copies)...)
+	p.Notes = slices.Concat(p.Notes, ch.tornGroups(p.Copies), ungrouped(p.Copies))
 	return p, nil
 }
 
@@ -243,7 +246,7 @@ func (ch Chooser) planMedium(p *Plan, h history) {
 	}
 	if found {
 		c.Location = h.Location
-		p.Copies = append(p.Copies, c)
+		p.addFromGroup(c)
 	}
 }
 
@@ -257,6 +260,7 @@ func (l Listing) tornGroups(chosen []Copy) (notes []string) {
 	for _, c := range l.Copies() {
 		partner, grouped := byGroup[c.Meta.Group]
 		if taken, is := bySource[c.Medium]; c.Meta.Group != "" && grouped && is && taken.Meta.Group != c.Meta.Group {
+			delete(byGroup, c.Meta.Group) // One note stands for the whole group.
 			notes = append(notes, fmt.Sprintf("%s and %s are of different instants; %s was taken with the latter", taken.Label(), partner.Label(), c.Label()))
 		}
 	}

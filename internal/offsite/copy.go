@@ -36,7 +36,7 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	defer src.close()
 	version := src.pages.Version()
 	meta := metadataOf(rec, version, src.pages.Layout())
-	meta.Scheduled = j.Scheduled
+	meta.Scheduled, meta.Rule, meta.Member = j.Scheduled, j.Rule, j.Group
 	opts := remote.CopyOptions{Progress: j.progress}
 	opts.Medium, opts.Version, opts.Time = sourceName(r.cat.State().Cluster.ID, rec.ID), versionName(version), version.Time
 	if meta.DirOwners, err = dirOwners(ctx, r.cat, rec.Name, map[string]string{}); err != nil {
@@ -58,7 +58,7 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	j.CopyID, j.Bytes = result.ID, result.Sent
 	r.explain(j, result)
 	stored := describe(result.Copy)
-	state, err := r.cat.UpdateRemoteCopy(ctx, rec, j.Remote, func(c *catalog.RemoteCopy) {
+	_, err = r.cat.UpdateRemoteCopy(ctx, rec, j.Remote, func(c *catalog.RemoteCopy) {
 		if c.Error = ""; !stored.precedes(c.Last) {
 			c.Last = stored.good()
 		}
@@ -71,8 +71,8 @@ func (r *Runner) copy(ctx context.Context, store *Store, j *job) error {
 	}
 	src.close() // The source's pin would hold the base's space.
 	r.deleteSuperseded(ctx, rec, j)
-	if j.Scheduled && state.Scheduled {
-		r.applyRetention(ctx, store, rec, j, state.Keep)
+	if j.Scheduled && !awaitsGroup(r.cat.State(), j.RemoteJob) {
+		r.applyRetention(ctx, store, rec, j)
 	}
 	return nil
 }
@@ -114,6 +114,9 @@ func (r *Runner) recordFailure(ctx context.Context, j *job, failure error, retry
 			c.Wanted = 0
 		}
 	})
+	if j.Rule != "" && !retry { // Otherwise each failed copy would leave a version behind.
+		r.deleteSuperseded(ctx, rec, j)
+	}
 	return err
 }
 

@@ -4,7 +4,7 @@
 //
 // All long work is a job in the catalog (catalog.RemoteJob). Every server has a Runner, which
 // runs the jobs that name its process, and takes over those whose process is gone. The leader's
-// also turns schedules into jobs, forgets old jobs, and keeps the labels and leases in stores current.
+// also turns rules and schedules into jobs, forgets old jobs, and keeps the labels and leases in stores current.
 //
 // Rules:
 //
@@ -15,6 +15,7 @@
 //   - The copies of one medium to one remote run one at a time, in order.
 //   - Retention deletes only copies that a schedule made, and never the newest of them, or one
 //     that is being restored.
+//   - Retention keeps the newest complete group whole, and a restore takes its media from one group.
 //   - Times never decide between media. A name that may mean several is refused.
 //   - A restored medium refuses clients until it is whole.
 package offsite

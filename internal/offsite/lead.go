@@ -62,20 +62,23 @@ func (r *Runner) lead(ctx context.Context) {
 
 // startScheduled adds a job for each version that a schedule wants copied. While a medium's copy
 // runs, newer versions replace each other, so a slow store gets fewer copies and no backlog.
+// A group waits for all of the one before, or its media would skip different versions.
 func (r *Runner) startScheduled(ctx context.Context, st *catalog.State) error {
-	copying := map[catalog.RemoteCopyKey]bool{}
+	copying := copyingNow(st, func(catalog.RemoteJob) bool { return true })
+	running := map[[2]string]string{} // This maps a remote and a series to a group.
 	for _, j := range st.RemoteJobs {
-		if j.Kind == catalog.JobCopy && j.Active() {
-			copying[catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}] = true
+		if holdsUp(j) {
+			running[[2]string{j.Remote, j.Group.Series}] = j.Group.ID
 		}
 	}
 	for key, c := range st.RemoteCopies {
-		if !c.Scheduled || c.Wanted == 0 || c.Trashed || copying[key] {
+		group := running[[2]string{key.Remote, c.WantedGroup.Series}]
+		if !c.Scheduled || c.Wanted == 0 || c.Trashed || copying[key] || group != "" && group != c.WantedGroup.ID {
 			continue
 		}
 		_, err := r.cat.AddRemoteJob(ctx, catalog.RemoteJob{
 			Kind: catalog.JobCopy, Remote: key.Remote, Medium: key.Medium, Name: c.Name, Version: c.Wanted, Scheduled: true,
-			Process: Primary(ctx, r.cat, key.Medium),
+			Group: c.WantedGroup, Process: Primary(ctx, r.cat, key.Medium),
 		})
 		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 			return err

@@ -25,6 +25,9 @@ import (
 //	group                        the same in versions that were taken together
 //	used                         bytes of the pages that are not holes
 //	scheduled                    retention may delete the copy
+//	rule                         the rule that made the copy, whose retention applies to it
+//	member                       {series, id, time, size} of its group: the rule's name or "every INTERVAL";
+//	                             a random ID; the instant; the number of media in the complete group
 //	redundancy, cache, schedule  as the commands take them
 //	encrypted                    the cluster encrypted the medium at rest
 //	description, properties      a text, and an object of texts
@@ -64,6 +67,9 @@ type Metadata struct {
 	DirOwners []string `json:"dirOwners,omitempty"`
 	// Newest is the medium's highest version number when the copy began, if that exceeds Version.
 	Newest uint64 `json:"newest,omitempty"`
+	// Rule names the rule that made the copy, and Member is the group that it belongs to.
+	Rule   string            `json:"rule,omitempty"`
+	Member catalog.CopyGroup `json:"member,omitzero"`
 
 	settings.Portable
 }

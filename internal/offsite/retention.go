@@ -13,9 +13,9 @@ import (
 
 // applyRetention deletes a medium's expired copies and frees their space. The new copy is good
 // even if that fails, so a failure is only shown.
-func (r *Runner) applyRetention(ctx context.Context, store *Store, rec catalog.Medium, j *job, keep string) {
+func (r *Runner) applyRetention(ctx context.Context, store *Store, rec catalog.Medium, j *job) {
 	spare := func(id string) bool { return id == j.CopyID || beingRead(r.cat.State(), id) }
-	err := retain(ctx, store, sourceName(r.cat.State().Cluster.ID, rec.ID), keep, spare)
+	err := retain(ctx, store, sourceName(r.cat.State().Cluster.ID, rec.ID), policiesOf(r.cat.State(), j.Remote), spare)
 	if err == nil || ctx.Err() != nil {
 		return
 	}
@@ -37,17 +37,21 @@ func beingRead(st *catalog.State, id string) bool {
 	return false
 }
 
-func retain(ctx context.Context, store *Store, source, keep string, spare func(id string) bool) error {
-	rules, err := settings.ParseSchedule(keep)
-	if err != nil {
-		return err
-	}
+// retain applies the retention of one medium. If that has copies in groups, it applies that of all media.
+func retain(ctx context.Context, store *Store, source string, policies map[string]policy, spare func(id string) bool) error {
 	list, err := store.Listing(ctx, source)
+	if err == nil && slices.ContainsFunc(list.Copies(), func(c Copy) bool { return c.Meta.Member.ID != "" }) {
+		list, err = store.Listing(ctx, "")
+	}
 	if err != nil {
 		return err
 	}
-	deleted := false
-	for _, c := range expired(rules, list.Copies()) {
+	old, err := list.expiredUnder(policies)
+	if err != nil {
+		return err
+	}
+	var thinned []string
+	for _, c := range old {
 		leased, err := store.Leased(ctx, c.ID)
 		if err != nil {
 			return err
@@ -58,12 +62,14 @@ func retain(ctx context.Context, store *Store, source, keep string, spare func(i
 		if err := store.Forget(ctx, c.ID); err != nil {
 			return err
 		}
-		deleted = true
+		thinned = append(thinned, c.Medium)
 	}
-	if deleted {
-		_, err = store.Prune(ctx, remote.PruneOptions{Medium: source})
+	for _, source := range slices.Compact(thinned) {
+		if _, err := store.Prune(ctx, remote.PruneOptions{Medium: source}); err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // expired returns the scheduled copies of one medium, given the oldest first, that no rule keeps.

@@ -37,6 +37,7 @@ const (
 
 // Control is the part of the control API that jobs use.
 type Control interface {
+	SnapshotAvailable(ctx context.Context, media []catalog.Medium, memo string, props map[string]string) ([]*atollv1.Version, []error)
 	ListVersions(context.Context, *atollv1.ListVersionsRequest) (*atollv1.ListVersionsResponse, error)
 	DeleteVersion(context.Context, *atollv1.DeleteVersionRequest) (*atollv1.DeleteVersionResponse, error)
 	DeleteVolume(context.Context, *atollv1.DeleteVolumeRequest) (*atollv1.DeleteVolumeResponse, error)
@@ -113,6 +114,7 @@ func (r *Runner) Run(ctx context.Context) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(errTaken)
 	wg.Go(func() { r.lead(ctx) })
+	wg.Go(func() { r.followRules(ctx) })
 	wg.Go(func() { r.publish(ctx) })
 	ended := make(chan string)
 	for {

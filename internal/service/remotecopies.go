@@ -92,8 +92,13 @@ func (b *Backend) CopyToRemote(ctx context.Context, q *atollv1.CopyToRemoteReque
 	}
 	jobs := make([]catalog.RemoteJob, len(q.Media))
 	var unversioned []string
+	var made *atollv1.CreateVersionResponse
+	st, current := b.cat.State(), map[int]bool{}
 	for i, text := range q.Media {
 		rec, version, err := b.findVersionNumber(ctx, text)
+		if current[i] = version == 0; err == nil && current[i] && mediaset.Mirrored(rec) {
+			version, err = offsite.FollowerVersion(st, rec)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -103,7 +108,8 @@ func (b *Backend) CopyToRemote(ctx context.Context, q *atollv1.CopyToRemoteReque
 		}
 	}
 	if len(unversioned) > 0 {
-		made, err := b.CreateVersion(ctx, &atollv1.CreateVersionRequest{
+		var err error
+		made, err = b.CreateVersion(ctx, &atollv1.CreateVersionRequest{
 			Media: unversioned, Memo: "for remote " + q.Remote, Properties: map[string]string{offsite.PropMadeFor: q.Remote},
 		})
 		if err != nil {
@@ -115,6 +121,7 @@ func (b *Backend) CopyToRemote(ctx context.Context, q *atollv1.CopyToRemoteReque
 			}
 		}
 	}
+	joinSeries(st, jobs, current, made.GetVersions())
 	return b.startJobs(ctx, jobs...)
 }
 
@@ -147,6 +154,10 @@ func (b *Backend) SetRemoteSchedule(ctx context.Context, q *atollv1.SetRemoteSch
 	if err != nil {
 		return nil, err
 	}
+	if rule, ruled := b.cat.State().RuleOf(q.Remote, rec.Name); ruled {
+		return nil, api.WithHint(fmt.Errorf("rule %q copies %s to remote %q: %w", rule.Name, naming.Called(rec), q.Remote, atoll.ErrInvalid),
+			`change that rule, or give the medium its own; see "atoll remote rule"`)
+	}
 	if q.Off {
 		return b.endRemoteSchedule(ctx, rec, q.Remote)
 	}
@@ -174,10 +185,13 @@ func (b *Backend) SetRemoteSchedule(ctx context.Context, q *atollv1.SetRemoteSch
 		if !c.Scheduled {
 			c.Since = time.Now().UTC()
 		}
-		c.Scheduled, c.Keep, c.Interval = true, keep, interval
+		c.Scheduled, c.Rule, c.Keep, c.Interval = true, "", keep, interval
 	})
 	if err == nil && !before.Scheduled {
 		c, err = b.wantFirstCopy(ctx, rec, q.Remote)
+	}
+	if err == nil {
+		err = b.wantTogether(ctx, q.Remote, q.Together)
 	}
 	if err != nil {
 		return nil, err
@@ -194,8 +208,8 @@ func (b *Backend) wantFirstCopy(ctx context.Context, rec catalog.Medium, remote 
 	}
 	return b.cat.UpdateRemoteCopy(ctx, rec, remote, func(c *catalog.RemoteCopy) {
 		for _, v := range list.Versions {
-			if v.Properties[maintenance.PropMadeBy] != "" && v.Number > c.Last.Version {
-				c.Wanted = max(c.Wanted, v.Number)
+			if v.Properties[maintenance.PropMadeBy] != "" && v.Number > max(c.Last.Version, c.Wanted) {
+				c.Wanted, c.WantedGroup = v.Number, catalog.CopyGroup{}
 			}
 		}
 	})

@@ -125,7 +125,8 @@ func (b *Backend) planRestore(ctx context.Context, store *offsite.Store, q *atol
 		}
 		plan.Copies, plan.Notes = append(plan.Copies, c), append(plan.Notes, notes...)
 	}
-	return plan, nil
+	err = chooser.Together(&plan, q.Copies)
+	return plan, err
 }
 
 // abandonedRestore reports whether a medium is incomplete and none of jobs fills it.

@@ -189,9 +189,12 @@ func (b *Backend) RemoveRemote(ctx context.Context, q *atollv1.RemoveRemoteReque
 		return nil, err
 	}
 	st := b.cat.State()
+	if rules := st.RulesFor(r.Name); len(rules) > 0 && !q.Force {
+		return nil, api.WithHint(fmt.Errorf("rule %q uses remote %q: %w", rules[0].Name, r.Name, atoll.ErrBusy), "--force removes its rules too")
+	}
 	for key, c := range st.RemoteCopies {
 		switch {
-		case key.Remote != r.Name || c.Interval == 0:
+		case key.Remote != r.Name || c.Interval == 0 || c.Rule != "":
 		case !r.IsStore():
 			return nil, api.WithHint(fmt.Errorf("%q is mirrored with remote %q: %w", c.Name, r.Name, atoll.ErrBusy), `remove the mirror first; see "atoll mirror --help"`)
 		case !q.Force:
@@ -234,7 +237,7 @@ func (b *Backend) ListRemotes(context.Context, *atollv1.ListRemotesRequest) (*at
 // medium's owner about the store.
 func copyState(remote string, c catalog.RemoteCopy, now time.Time) *atollv1.CopyState {
 	out := &atollv1.CopyState{
-		Medium: c.Name, Kind: string(c.Kind), Remote: remote, Version: c.Last.Version, Keep: c.Keep,
+		Medium: c.Name, Kind: string(c.Kind), Remote: remote, Version: c.Last.Version, Keep: c.Keep, Rule: c.Rule,
 		Overdue: c.Overdue(now), Failed: c.Error != "", Trashed: c.Trashed,
 	}
 	if !c.Last.Time.IsZero() {
@@ -289,6 +292,9 @@ func remoteSummaries(st *catalog.State, now time.Time) (out []*atollv1.RemoteSum
 func (b *Backend) remoteEvent(ctx context.Context, c api.Call) (catalog.Event, bool) {
 	about := func(remote, text string) (catalog.Event, bool) {
 		return catalog.Event{Kind: "call", Object: remote, Text: text}, true
+	}
+	if rule, text := ruleEvent(c.Request); text != "" {
+		return about(rule, text)
 	}
 	tasks := len(response[atollv1.RemoteTasks](c).GetTasks())
 	switch q := c.Request.(type) {

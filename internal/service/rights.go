@@ -365,7 +365,7 @@ func (b *Backend) Conceal(ctx context.Context, who api.Caller, response any) err
 	other := func(owner string) bool { return !auth.FromCaller(who).May(auth.Read, owner) }
 	switch r := response.(type) {
 	case *atollv1.GetStatusResponse:
-		r.Kept, r.Remotes = nil, nil
+		r.Kept, r.Remotes, r.Unprotected = nil, nil, nil
 	case *atollv1.Volume:
 		slices.Reverse(r.Urls) // The socket is for the server's user; it comes last.
 	case *atollv1.ListVolumesResponse:

@@ -48,7 +48,9 @@ func (b *Backend) Status(ctx context.Context) (*atollv1.GetStatusResponse, error
 func (b *Backend) countMedia(ctx context.Context, out *atollv1.GetStatusResponse) (rising int, err error) {
 	st, count, usual := b.cat.State(), map[catalog.MediumKind]int32{}, b.defaultReplicas()
 	out.Encryption = b.describeEncryption(st)
+	out.Unprotected = newUnprotected(st)
 	err = b.cat.EachMedium(ctx, "", func(r catalog.Medium) {
+		countUnprotected(out.Unprotected, st, r, maxUnprotectedInStatus)
 		if encryptionOf(r) != api.EncryptionOn {
 			out.Encryption.PlaintextMedia++
 		}

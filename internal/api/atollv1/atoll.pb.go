@@ -625,11 +625,12 @@ type GetStatusResponse struct {
 	DefaultReplicas   int32 `protobuf:"varint,26,opt,name=default_replicas,json=defaultReplicas,proto3" json:"default_replicas,omitempty"`         // that usable space is computed with
 	MediaBelowDefault int32 `protobuf:"varint,27,opt,name=media_below_default,json=mediaBelowDefault,proto3" json:"media_below_default,omitempty"` // replicated media with fewer replicas than that
 	// Of raw_total_bytes; what is left of it is free.
-	RawUsedBytes        int64            `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
-	RawReservedBytes    int64            `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
-	RawReclaimableBytes int64            `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
-	Encryption          *Encryption      `protobuf:"bytes,160,opt,name=encryption,proto3" json:"encryption,omitempty"`
-	Remotes             []*RemoteSummary `protobuf:"bytes,120,rep,name=remotes,proto3" json:"remotes,omitempty"` // for administrators
+	RawUsedBytes        int64             `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
+	RawReservedBytes    int64             `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
+	RawReclaimableBytes int64             `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
+	Encryption          *Encryption       `protobuf:"bytes,160,opt,name=encryption,proto3" json:"encryption,omitempty"`
+	Remotes             []*RemoteSummary  `protobuf:"bytes,120,rep,name=remotes,proto3" json:"remotes,omitempty"`         // for administrators
+	Unprotected         *UnprotectedMedia `protobuf:"bytes,230,opt,name=unprotected,proto3" json:"unprotected,omitempty"` // for administrators, once a remote exists
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -884,6 +885,13 @@ func (x *GetStatusResponse) GetEncryption() *Encryption {
 func (x *GetStatusResponse) GetRemotes() []*RemoteSummary {
 	if x != nil {
 		return x.Remotes
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetUnprotected() *UnprotectedMedia {
+	if x != nil {
+		return x.Unprotected
 	}
 	return nil
 }
@@ -10621,6 +10629,7 @@ type CopyState struct {
 	Failed        bool                   `protobuf:"varint,10,opt,name=failed,proto3" json:"failed,omitempty"`   // the last attempt did
 	Error         string                 `protobuf:"bytes,11,opt,name=error,proto3" json:"error,omitempty"`      // why; only in ListRemotes
 	Trashed       bool                   `protobuf:"varint,12,opt,name=trashed,proto3" json:"trashed,omitempty"` // the medium is in the trash
+	Rule          string                 `protobuf:"bytes,230,opt,name=rule,proto3" json:"rule,omitempty"`       // that copies the medium
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10737,6 +10746,13 @@ func (x *CopyState) GetTrashed() bool {
 		return x.Trashed
 	}
 	return false
+}
+
+func (x *CopyState) GetRule() string {
+	if x != nil {
+		return x.Rule
+	}
+	return ""
 }
 
 // RemoteSummary sums up the copies at one remote.
@@ -11584,6 +11600,7 @@ type SetRemoteScheduleRequest struct {
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Keep          string                 `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"` // empty: as the medium's schedule says now
 	Off           bool                   `protobuf:"varint,4,opt,name=off,proto3" json:"off,omitempty"`
+	Together      []string               `protobuf:"bytes,230,rep,name=together,proto3" json:"together,omitempty"` // scheduled media to copy now, as of one instant
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11646,6 +11663,531 @@ func (x *SetRemoteScheduleRequest) GetOff() bool {
 	return false
 }
 
+func (x *SetRemoteScheduleRequest) GetTogether() []string {
+	if x != nil {
+		return x.Together
+	}
+	return nil
+}
+
+// RemoteRule has media copied to a store on a schedule, all as of one instant.
+type RemoteRule struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Remote        string                 `protobuf:"bytes,2,opt,name=remote,proto3" json:"remote,omitempty"`
+	Paths         []string               `protobuf:"bytes,3,rep,name=paths,proto3" json:"paths,omitempty"` // of media and directories; empty: all media
+	Keep          string                 `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`   // the schedule and the retention
+	Paused        bool                   `protobuf:"varint,5,opt,name=paused,proto3" json:"paused,omitempty"`
+	Interval      *durationpb.Duration   `protobuf:"bytes,6,opt,name=interval,proto3" json:"interval,omitempty"`
+	Media         int32                  `protobuf:"varint,7,opt,name=media,proto3" json:"media,omitempty"` // that it copies now
+	Last          *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=last,proto3" json:"last,omitempty"`    // when it last began to copy them
+	Error         string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`  // what went wrong then
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoteRule) Reset() {
+	*x = RemoteRule{}
+	mi := &file_atoll_proto_msgTypes[179]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoteRule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoteRule) ProtoMessage() {}
+
+func (x *RemoteRule) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[179]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoteRule.ProtoReflect.Descriptor instead.
+func (*RemoteRule) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{179}
+}
+
+func (x *RemoteRule) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RemoteRule) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *RemoteRule) GetPaths() []string {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *RemoteRule) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *RemoteRule) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *RemoteRule) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *RemoteRule) GetMedia() int32 {
+	if x != nil {
+		return x.Media
+	}
+	return 0
+}
+
+func (x *RemoteRule) GetLast() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Last
+	}
+	return nil
+}
+
+func (x *RemoteRule) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+// UnprotectedMedia are those that no active rule, remote schedule or mirror covers.
+type UnprotectedMedia struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         int32                  `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	Names         []string               `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"` // the first 5 in GetStatus, else the first 10,000
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnprotectedMedia) Reset() {
+	*x = UnprotectedMedia{}
+	mi := &file_atoll_proto_msgTypes[180]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnprotectedMedia) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnprotectedMedia) ProtoMessage() {}
+
+func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[180]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnprotectedMedia.ProtoReflect.Descriptor instead.
+func (*UnprotectedMedia) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{180}
+}
+
+func (x *UnprotectedMedia) GetCount() int32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *UnprotectedMedia) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+type SetRemoteRuleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Remote        string                 `protobuf:"bytes,2,opt,name=remote,proto3" json:"remote,omitempty"`
+	Paths         []string               `protobuf:"bytes,3,rep,name=paths,proto3" json:"paths,omitempty"` // of media and directories, which need not exist
+	All           bool                   `protobuf:"varint,4,opt,name=all,proto3" json:"all,omitempty"`    // instead: all media
+	Keep          string                 `protobuf:"bytes,5,opt,name=keep,proto3" json:"keep,omitempty"`   // such as hourly=24,daily=30
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRemoteRuleRequest) Reset() {
+	*x = SetRemoteRuleRequest{}
+	mi := &file_atoll_proto_msgTypes[181]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRemoteRuleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRemoteRuleRequest) ProtoMessage() {}
+
+func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[181]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRemoteRuleRequest.ProtoReflect.Descriptor instead.
+func (*SetRemoteRuleRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{181}
+}
+
+func (x *SetRemoteRuleRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetRemoteRuleRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *SetRemoteRuleRequest) GetPaths() []string {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *SetRemoteRuleRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+func (x *SetRemoteRuleRequest) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+type SetRemoteRuleResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rule          *RemoteRule            `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
+	Notes         []string               `protobuf:"bytes,2,rep,name=notes,proto3" json:"notes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRemoteRuleResponse) Reset() {
+	*x = SetRemoteRuleResponse{}
+	mi := &file_atoll_proto_msgTypes[182]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRemoteRuleResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRemoteRuleResponse) ProtoMessage() {}
+
+func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[182]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRemoteRuleResponse.ProtoReflect.Descriptor instead.
+func (*SetRemoteRuleResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{182}
+}
+
+func (x *SetRemoteRuleResponse) GetRule() *RemoteRule {
+	if x != nil {
+		return x.Rule
+	}
+	return nil
+}
+
+func (x *SetRemoteRuleResponse) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+type UpdateRemoteRuleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Paused        *bool                  `protobuf:"varint,2,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
+	Run           bool                   `protobuf:"varint,3,opt,name=run,proto3" json:"run,omitempty"` // copy as soon as the rule's earlier copies have ended
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateRemoteRuleRequest) Reset() {
+	*x = UpdateRemoteRuleRequest{}
+	mi := &file_atoll_proto_msgTypes[183]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateRemoteRuleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateRemoteRuleRequest) ProtoMessage() {}
+
+func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[183]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateRemoteRuleRequest.ProtoReflect.Descriptor instead.
+func (*UpdateRemoteRuleRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{183}
+}
+
+func (x *UpdateRemoteRuleRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UpdateRemoteRuleRequest) GetPaused() bool {
+	if x != nil && x.Paused != nil {
+		return *x.Paused
+	}
+	return false
+}
+
+func (x *UpdateRemoteRuleRequest) GetRun() bool {
+	if x != nil {
+		return x.Run
+	}
+	return false
+}
+
+type RemoveRemoteRuleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveRemoteRuleRequest) Reset() {
+	*x = RemoveRemoteRuleRequest{}
+	mi := &file_atoll_proto_msgTypes[184]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveRemoteRuleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveRemoteRuleRequest) ProtoMessage() {}
+
+func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[184]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveRemoteRuleRequest.ProtoReflect.Descriptor instead.
+func (*RemoveRemoteRuleRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{184}
+}
+
+func (x *RemoveRemoteRuleRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type RemoveRemoteRuleResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveRemoteRuleResponse) Reset() {
+	*x = RemoveRemoteRuleResponse{}
+	mi := &file_atoll_proto_msgTypes[185]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveRemoteRuleResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveRemoteRuleResponse) ProtoMessage() {}
+
+func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[185]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveRemoteRuleResponse.ProtoReflect.Descriptor instead.
+func (*RemoveRemoteRuleResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{185}
+}
+
+type ListRemoteRulesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRemoteRulesRequest) Reset() {
+	*x = ListRemoteRulesRequest{}
+	mi := &file_atoll_proto_msgTypes[186]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRemoteRulesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRemoteRulesRequest) ProtoMessage() {}
+
+func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[186]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRemoteRulesRequest.ProtoReflect.Descriptor instead.
+func (*ListRemoteRulesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{186}
+}
+
+type ListRemoteRulesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rules         []*RemoteRule          `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"`
+	Unprotected   *UnprotectedMedia      `protobuf:"bytes,2,opt,name=unprotected,proto3" json:"unprotected,omitempty"` // absent without a remote
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRemoteRulesResponse) Reset() {
+	*x = ListRemoteRulesResponse{}
+	mi := &file_atoll_proto_msgTypes[187]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRemoteRulesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRemoteRulesResponse) ProtoMessage() {}
+
+func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[187]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRemoteRulesResponse.ProtoReflect.Descriptor instead.
+func (*ListRemoteRulesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{187}
+}
+
+func (x *ListRemoteRulesResponse) GetRules() []*RemoteRule {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+func (x *ListRemoteRulesResponse) GetUnprotected() *UnprotectedMedia {
+	if x != nil {
+		return x.Unprotected
+	}
+	return nil
+}
+
 type ListCopiesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
@@ -11656,7 +12198,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11668,7 +12210,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[179]
+	mi := &file_atoll_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11681,7 +12223,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{179}
+	return file_atoll_proto_rawDescGZIP(), []int{188}
 }
 
 func (x *ListCopiesRequest) GetRemote() string {
@@ -11708,7 +12250,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11720,7 +12262,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11733,7 +12275,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *ListCopiesResponse) GetCopies() []*Copy {
@@ -11762,7 +12304,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11774,7 +12316,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11787,7 +12329,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -11834,7 +12376,7 @@ type RestoreFromRemoteRequest struct {
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11846,7 +12388,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11859,7 +12401,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -11929,7 +12471,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11941,7 +12483,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11954,7 +12496,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -11994,7 +12536,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12006,7 +12548,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12019,7 +12561,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *MountRequest) GetName() string {
@@ -12077,7 +12619,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12089,7 +12631,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12102,7 +12644,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *MountInfo) GetName() string {
@@ -12150,7 +12692,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12162,7 +12704,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12175,7 +12717,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -12200,7 +12742,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12212,7 +12754,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12225,7 +12767,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 type ListMountsRequest struct {
@@ -12236,7 +12778,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12248,7 +12790,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12261,7 +12803,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 type ListMountsResponse struct {
@@ -12273,7 +12815,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12285,7 +12827,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12298,7 +12840,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -12317,7 +12859,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12329,7 +12871,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12342,7 +12884,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -12364,7 +12906,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12376,7 +12918,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12389,7 +12931,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -12440,7 +12982,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12452,7 +12994,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12465,7 +13007,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -12562,7 +13104,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12574,7 +13116,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12587,7 +13129,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -12613,7 +13155,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12625,7 +13167,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12638,7 +13180,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -12657,7 +13199,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12669,7 +13211,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12682,7 +13224,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -12700,7 +13242,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12712,7 +13254,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12725,7 +13267,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -12745,7 +13287,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12757,7 +13299,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12770,7 +13312,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -12838,7 +13380,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12850,7 +13392,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12863,7 +13405,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -12889,7 +13431,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12901,7 +13443,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12914,7 +13456,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -12979,7 +13521,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12991,7 +13533,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13004,7 +13546,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -13093,7 +13635,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13105,7 +13647,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13118,7 +13660,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -13139,7 +13681,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13151,7 +13693,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13164,7 +13706,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -13204,7 +13746,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13216,7 +13758,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13229,7 +13771,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *Client) GetProtocol() string {
@@ -13310,7 +13852,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13322,7 +13864,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13335,7 +13877,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *Mirror) GetName() string {
@@ -13451,7 +13993,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13463,7 +14005,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13476,7 +14018,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -13537,7 +14079,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13549,7 +14091,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13562,7 +14104,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -13581,7 +14123,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13593,7 +14135,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13606,7 +14148,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -13626,7 +14168,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13638,7 +14180,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13651,7 +14193,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -13679,7 +14221,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13691,7 +14233,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13704,7 +14246,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -13738,7 +14280,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13750,7 +14292,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13763,7 +14305,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -13789,7 +14331,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13801,7 +14343,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13814,7 +14356,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -13833,7 +14375,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13845,7 +14387,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13858,7 +14400,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -13878,7 +14420,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13890,7 +14432,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13903,7 +14445,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -13930,7 +14472,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13942,7 +14484,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13955,7 +14497,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -13981,7 +14523,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13993,7 +14535,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14006,7 +14548,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -14028,7 +14570,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14040,7 +14582,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14053,7 +14595,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -14094,7 +14636,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14106,7 +14648,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14119,7 +14661,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -14151,7 +14693,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14163,7 +14705,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14176,7 +14718,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -14242,7 +14784,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14254,7 +14796,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14267,7 +14809,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -14319,7 +14861,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14331,7 +14873,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14344,7 +14886,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -14402,7 +14944,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14414,7 +14956,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14427,7 +14969,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -14479,7 +15021,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14491,7 +15033,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14504,7 +15046,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -14562,7 +15104,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14574,7 +15116,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14587,7 +15129,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -14632,7 +15174,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14644,7 +15186,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14657,7 +15199,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -14711,7 +15253,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14723,7 +15265,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14736,7 +15278,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -14757,7 +15299,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14769,7 +15311,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14782,7 +15324,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -14820,7 +15362,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14832,7 +15374,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14845,7 +15387,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -14903,7 +15445,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14915,7 +15457,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14928,7 +15470,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -14965,7 +15507,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14977,7 +15519,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14990,7 +15532,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *Key) GetKey() []byte {
@@ -15041,7 +15583,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15053,7 +15595,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15066,7 +15608,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -15116,7 +15658,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15128,7 +15670,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15141,7 +15683,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -15188,7 +15730,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15200,7 +15742,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15213,7 +15755,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -15276,7 +15818,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15288,7 +15830,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15301,7 +15843,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -15334,7 +15876,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15346,7 +15888,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15359,7 +15901,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -15377,7 +15919,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15389,7 +15931,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15402,7 +15944,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 type AddNodeResponse struct {
@@ -15415,7 +15957,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15427,7 +15969,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15440,7 +15982,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -15497,7 +16039,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vErrorDetail\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\tR\x04hint\"\x12\n" +
-	"\x10GetStatusRequest\"\xa2\t\n" +
+	"\x10GetStatusRequest\"\xe1\t\n" +
 	"\x11GetStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
@@ -15536,7 +16078,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"encryption\x18\xa0\x01 \x01(\v2\x14.atoll.v1.EncryptionR\n" +
 	"encryption\x121\n" +
-	"\aremotes\x18x \x03(\v2\x17.atoll.v1.RemoteSummaryR\aremotes\"w\n" +
+	"\aremotes\x18x \x03(\v2\x17.atoll.v1.RemoteSummaryR\aremotes\x12=\n" +
+	"\vunprotected\x18\xe6\x01 \x01(\v2\x1a.atoll.v1.UnprotectedMediaR\vunprotected\"w\n" +
 	"\aProblem\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x16\n" +
@@ -16347,7 +16890,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04rate\x18\t \x01(\x03R\x04rate\x12\x1b\n" +
 	"\tread_only\x18\n" +
 	" \x01(\bR\breadOnly\x124\n" +
-	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\"\xfe\x02\n" +
+	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\"\x93\x03\n" +
 	"\tCopyState\x12\x16\n" +
 	"\x06medium\x18\x01 \x01(\tR\x06medium\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -16361,7 +16904,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06failed\x18\n" +
 	" \x01(\bR\x06failed\x12\x14\n" +
 	"\x05error\x18\v \x01(\tR\x05error\x12\x18\n" +
-	"\atrashed\x18\f \x01(\bR\atrashed\"\x80\x01\n" +
+	"\atrashed\x18\f \x01(\bR\atrashed\x12\x13\n" +
+	"\x04rule\x18\xe6\x01 \x01(\tR\x04rule\"\x80\x01\n" +
 	"\rRemoteSummary\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05media\x18\x02 \x01(\x05R\x05media\x12\x18\n" +
@@ -16425,12 +16969,48 @@ const file_atoll_proto_rawDesc = "" +
 	"\x13CopyToRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x14\n" +
 	"\x05media\x18\x02 \x03(\tR\x05media\x12\x12\n" +
-	"\x04rate\x18\x03 \x01(\x03R\x04rate\"l\n" +
+	"\x04rate\x18\x03 \x01(\x03R\x04rate\"\x89\x01\n" +
 	"\x18SetRemoteScheduleRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04keep\x18\x03 \x01(\tR\x04keep\x12\x10\n" +
-	"\x03off\x18\x04 \x01(\bR\x03off\"?\n" +
+	"\x03off\x18\x04 \x01(\bR\x03off\x12\x1b\n" +
+	"\btogether\x18\xe6\x01 \x03(\tR\btogether\"\x8d\x02\n" +
+	"\n" +
+	"RemoteRule\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
+	"\x05paths\x18\x03 \x03(\tR\x05paths\x12\x12\n" +
+	"\x04keep\x18\x04 \x01(\tR\x04keep\x12\x16\n" +
+	"\x06paused\x18\x05 \x01(\bR\x06paused\x125\n" +
+	"\binterval\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x14\n" +
+	"\x05media\x18\a \x01(\x05R\x05media\x12.\n" +
+	"\x04last\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x04last\x12\x14\n" +
+	"\x05error\x18\t \x01(\tR\x05error\">\n" +
+	"\x10UnprotectedMedia\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x05R\x05count\x12\x14\n" +
+	"\x05names\x18\x02 \x03(\tR\x05names\"~\n" +
+	"\x14SetRemoteRuleRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
+	"\x05paths\x18\x03 \x03(\tR\x05paths\x12\x10\n" +
+	"\x03all\x18\x04 \x01(\bR\x03all\x12\x12\n" +
+	"\x04keep\x18\x05 \x01(\tR\x04keep\"W\n" +
+	"\x15SetRemoteRuleResponse\x12(\n" +
+	"\x04rule\x18\x01 \x01(\v2\x14.atoll.v1.RemoteRuleR\x04rule\x12\x14\n" +
+	"\x05notes\x18\x02 \x03(\tR\x05notes\"g\n" +
+	"\x17UpdateRemoteRuleRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
+	"\x06paused\x18\x02 \x01(\bH\x00R\x06paused\x88\x01\x01\x12\x10\n" +
+	"\x03run\x18\x03 \x01(\bR\x03runB\t\n" +
+	"\a_paused\"-\n" +
+	"\x17RemoveRemoteRuleRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x1a\n" +
+	"\x18RemoveRemoteRuleResponse\"\x18\n" +
+	"\x16ListRemoteRulesRequest\"\x83\x01\n" +
+	"\x17ListRemoteRulesResponse\x12*\n" +
+	"\x05rules\x18\x01 \x03(\v2\x14.atoll.v1.RemoteRuleR\x05rules\x12<\n" +
+	"\vunprotected\x18\x02 \x01(\v2\x1a.atoll.v1.UnprotectedMediaR\vunprotected\"?\n" +
 	"\x11ListCopiesRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"V\n" +
@@ -16830,7 +17410,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\tListTasks\x12\x1a.atoll.v1.ListTasksRequest\x1a\x1b.atoll.v1.ListTasksResponse\x123\n" +
 	"\aGetTask\x12\x18.atoll.v1.GetTaskRequest\x1a\x0e.atoll.v1.Task\x129\n" +
 	"\n" +
-	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xab\x06\n" +
+	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xfd\b\n" +
 	"\rRemoteService\x129\n" +
 	"\tAddRemote\x12\x1a.atoll.v1.AddRemoteRequest\x1a\x10.atoll.v1.Remote\x12J\n" +
 	"\vCheckRemote\x12\x1c.atoll.v1.CheckRemoteRequest\x1a\x1d.atoll.v1.CheckRemoteResponse\x12J\n" +
@@ -16838,7 +17418,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\rSetRemoteRate\x12\x1e.atoll.v1.SetRemoteRateRequest\x1a\x10.atoll.v1.Remote\x12M\n" +
 	"\fRemoveRemote\x12\x1d.atoll.v1.RemoveRemoteRequest\x1a\x1e.atoll.v1.RemoveRemoteResponse\x12D\n" +
 	"\fCopyToRemote\x12\x1d.atoll.v1.CopyToRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12L\n" +
-	"\x11SetRemoteSchedule\x12\".atoll.v1.SetRemoteScheduleRequest\x1a\x13.atoll.v1.CopyState\x12G\n" +
+	"\x11SetRemoteSchedule\x12\".atoll.v1.SetRemoteScheduleRequest\x1a\x13.atoll.v1.CopyState\x12P\n" +
+	"\rSetRemoteRule\x12\x1e.atoll.v1.SetRemoteRuleRequest\x1a\x1f.atoll.v1.SetRemoteRuleResponse\x12K\n" +
+	"\x10UpdateRemoteRule\x12!.atoll.v1.UpdateRemoteRuleRequest\x1a\x14.atoll.v1.RemoteRule\x12Y\n" +
+	"\x10RemoveRemoteRule\x12!.atoll.v1.RemoveRemoteRuleRequest\x1a\".atoll.v1.RemoveRemoteRuleResponse\x12V\n" +
+	"\x0fListRemoteRules\x12 .atoll.v1.ListRemoteRulesRequest\x1a!.atoll.v1.ListRemoteRulesResponse\x12G\n" +
 	"\n" +
 	"ListCopies\x12\x1b.atoll.v1.ListCopiesRequest\x1a\x1c.atoll.v1.ListCopiesResponse\x12D\n" +
 	"\fVerifyRemote\x12\x1d.atoll.v1.VerifyRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12N\n" +
@@ -16895,7 +17479,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 246)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 255)
 var file_atoll_proto_goTypes = []any{
 	(*Encryption)(nil),                // 0: atoll.v1.Encryption
 	(*GetEncryptionRequest)(nil),      // 1: atoll.v1.GetEncryptionRequest
@@ -17076,466 +17660,489 @@ var file_atoll_proto_goTypes = []any{
 	(*RemoveRemoteResponse)(nil),      // 176: atoll.v1.RemoveRemoteResponse
 	(*CopyToRemoteRequest)(nil),       // 177: atoll.v1.CopyToRemoteRequest
 	(*SetRemoteScheduleRequest)(nil),  // 178: atoll.v1.SetRemoteScheduleRequest
-	(*ListCopiesRequest)(nil),         // 179: atoll.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),        // 180: atoll.v1.ListCopiesResponse
-	(*VerifyRemoteRequest)(nil),       // 181: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),  // 182: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),        // 183: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),              // 184: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 185: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 186: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 187: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 188: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 189: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 190: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 191: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 192: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 193: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 194: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 195: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 196: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 197: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 198: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 199: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 200: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 201: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 202: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 203: atoll.v1.Client
-	(*Mirror)(nil),                    // 204: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),       // 205: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),        // 206: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),       // 207: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),       // 208: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),         // 209: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),      // 210: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),       // 211: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),       // 212: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),      // 213: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),       // 214: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),      // 215: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),        // 216: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),       // 217: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),              // 218: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),              // 219: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),     // 220: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),    // 221: atoll.v1.ExchangeMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 222: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 223: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 224: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 225: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 226: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 227: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 228: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 229: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 230: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 231: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 232: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 233: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 234: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 235: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 236: atoll.v1.AddNodeResponse
-	nil,                               // 237: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 238: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 239: atoll.v1.Version.PropertiesEntry
-	nil,                               // 240: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 241: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 242: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 243: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 244: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 245: atoll.v1.MirrorMedium.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 246: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 247: google.protobuf.Duration
+	(*RemoteRule)(nil),                // 179: atoll.v1.RemoteRule
+	(*UnprotectedMedia)(nil),          // 180: atoll.v1.UnprotectedMedia
+	(*SetRemoteRuleRequest)(nil),      // 181: atoll.v1.SetRemoteRuleRequest
+	(*SetRemoteRuleResponse)(nil),     // 182: atoll.v1.SetRemoteRuleResponse
+	(*UpdateRemoteRuleRequest)(nil),   // 183: atoll.v1.UpdateRemoteRuleRequest
+	(*RemoveRemoteRuleRequest)(nil),   // 184: atoll.v1.RemoveRemoteRuleRequest
+	(*RemoveRemoteRuleResponse)(nil),  // 185: atoll.v1.RemoveRemoteRuleResponse
+	(*ListRemoteRulesRequest)(nil),    // 186: atoll.v1.ListRemoteRulesRequest
+	(*ListRemoteRulesResponse)(nil),   // 187: atoll.v1.ListRemoteRulesResponse
+	(*ListCopiesRequest)(nil),         // 188: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),        // 189: atoll.v1.ListCopiesResponse
+	(*VerifyRemoteRequest)(nil),       // 190: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),  // 191: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),        // 192: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),              // 193: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 194: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 195: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 196: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 197: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 198: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 199: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 200: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 201: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 202: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 203: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 204: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 205: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 206: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 207: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 208: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 209: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 210: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 211: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 212: atoll.v1.Client
+	(*Mirror)(nil),                    // 213: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),       // 214: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),        // 215: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),       // 216: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),       // 217: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),         // 218: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),      // 219: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),       // 220: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),       // 221: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),      // 222: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),       // 223: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),      // 224: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),        // 225: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),       // 226: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),              // 227: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),              // 228: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),     // 229: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),    // 230: atoll.v1.ExchangeMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 231: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 232: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 233: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 234: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 235: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 236: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 237: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 238: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 239: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 240: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 241: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 242: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 243: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 244: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 245: atoll.v1.AddNodeResponse
+	nil,                               // 246: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 247: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 248: atoll.v1.Version.PropertiesEntry
+	nil,                               // 249: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 250: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 251: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 252: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 253: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 254: atoll.v1.MirrorMedium.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 255: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 256: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	0,   // 0: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	3,   // 1: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	16,  // 2: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	246, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	255, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	13,  // 4: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	14,  // 5: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	15,  // 6: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	12,  // 7: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	0,   // 8: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
 	165, // 9: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	247, // 10: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	246, // 11: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	246, // 12: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
-	19,  // 13: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	247, // 14: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	246, // 15: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
-	20,  // 16: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
-	25,  // 17: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	247, // 18: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
-	30,  // 19: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	247, // 20: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	246, // 21: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
-	37,  // 22: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
-	52,  // 23: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
-	48,  // 24: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	246, // 25: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	246, // 26: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	247, // 27: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	246, // 28: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	246, // 29: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
-	56,  // 30: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	246, // 31: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	246, // 32: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	246, // 33: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	246, // 34: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	246, // 35: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
-	65,  // 36: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
-	67,  // 37: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
-	66,  // 38: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	247, // 39: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	247, // 40: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	246, // 41: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	237, // 42: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	136, // 43: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	246, // 44: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	69,  // 45: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	164, // 46: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	246, // 47: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
-	69,  // 48: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	69,  // 49: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	238, // 50: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	136, // 51: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	68,  // 52: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
-	68,  // 53: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	246, // 54: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	246, // 55: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	239, // 56: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	240, // 57: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	94,  // 58: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	95,  // 59: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	94,  // 60: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	94,  // 61: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	94,  // 62: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	94,  // 63: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	241, // 64: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	112, // 65: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	116, // 66: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	115, // 67: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	242, // 68: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	246, // 69: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	243, // 70: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	126, // 71: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	244, // 72: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	137, // 73: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	137, // 74: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	137, // 75: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	137, // 76: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	137, // 77: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	137, // 78: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	136, // 79: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	246, // 80: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	246, // 81: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	246, // 82: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	246, // 83: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	141, // 84: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	246, // 85: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	246, // 86: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	148, // 87: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	247, // 88: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	246, // 89: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	246, // 90: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	246, // 91: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	167, // 92: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
-	158, // 93: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	246, // 94: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	246, // 95: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	246, // 96: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	247, // 97: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	164, // 98: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	246, // 99: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	246, // 100: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	9,   // 101: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	158, // 102: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	163, // 103: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	163, // 104: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	163, // 105: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	165, // 106: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	164, // 107: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	166, // 108: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	246, // 109: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	185, // 110: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	247, // 111: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	246, // 112: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	246, // 113: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	247, // 114: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	192, // 115: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	246, // 116: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	193, // 117: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	193, // 118: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	193, // 119: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	193, // 120: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	193, // 121: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	246, // 122: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	12,  // 123: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	200, // 124: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	203, // 125: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	246, // 126: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	247, // 127: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	246, // 128: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	247, // 129: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	204, // 130: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	247, // 131: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	204, // 132: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	247, // 133: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	218, // 134: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	219, // 135: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	245, // 136: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	247, // 137: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	246, // 138: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	219, // 139: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	116, // 140: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	226, // 141: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	246, // 142: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	229, // 143: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	246, // 144: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	229, // 145: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	232, // 146: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	246, // 147: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	232, // 148: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	247, // 149: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 150: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 151: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 152: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 153: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 154: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 155: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 156: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 157: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 158: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 159: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 160: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 161: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 162: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 163: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 164: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 165: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 166: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 167: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 168: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 169: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 170: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 171: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 172: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 173: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	80,  // 174: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	84,  // 175: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	88,  // 176: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	85,  // 177: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	89,  // 178: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	90,  // 179: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	92,  // 180: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	81,  // 181: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	82,  // 182: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	83,  // 183: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 184: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 185: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	74,  // 186: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	76,  // 187: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	78,  // 188: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	95,  // 189: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	97,  // 190: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	99,  // 191: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	100, // 192: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	102, // 193: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	103, // 194: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	105, // 195: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	106, // 196: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	108, // 197: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	109, // 198: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	110, // 199: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	113, // 200: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	117, // 201: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	119, // 202: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	121, // 203: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	122, // 204: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	124, // 205: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	127, // 206: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	128, // 207: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	130, // 208: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	132, // 209: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	133, // 210: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	134, // 211: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	135, // 212: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	140, // 213: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	138, // 214: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	142, // 215: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	143, // 216: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	145, // 217: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	146, // 218: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	149, // 219: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	150, // 220: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	152, // 221: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	156, // 222: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	153, // 223: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	154, // 224: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	159, // 225: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	161, // 226: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	162, // 227: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	169, // 228: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	170, // 229: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	172, // 230: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	174, // 231: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	175, // 232: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	177, // 233: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	178, // 234: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	179, // 235: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	181, // 236: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	182, // 237: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	183, // 238: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	184, // 239: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	186, // 240: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	188, // 241: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	205, // 242: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	206, // 243: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	208, // 244: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	209, // 245: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	210, // 246: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	211, // 247: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	212, // 248: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	214, // 249: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	216, // 250: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	220, // 251: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	222, // 252: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	224, // 253: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	190, // 254: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	194, // 255: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	196, // 256: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	198, // 257: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	201, // 258: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	227, // 259: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	230, // 260: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 261: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 262: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 263: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 264: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	233, // 265: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	235, // 266: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 267: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 268: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 269: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 270: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 271: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 272: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 273: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 274: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 275: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 276: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 277: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 278: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 279: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 280: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 281: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 282: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 283: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 284: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 285: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 286: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 287: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 288: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 289: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 290: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 291: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	87,  // 292: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 293: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	86,  // 294: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 295: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	91,  // 296: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	93,  // 297: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 298: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 299: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 300: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 301: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 302: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	75,  // 303: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	77,  // 304: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	79,  // 305: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	96,  // 306: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	98,  // 307: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	96,  // 308: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	101, // 309: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	94,  // 310: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	104, // 311: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	94,  // 312: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	107, // 313: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 314: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	158, // 315: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	111, // 316: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	114, // 317: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	118, // 318: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	120, // 319: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	94,  // 320: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	123, // 321: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	125, // 322: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	126, // 323: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	129, // 324: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	131, // 325: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	126, // 326: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	126, // 327: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	126, // 328: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	126, // 329: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	136, // 330: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	139, // 331: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	141, // 332: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	144, // 333: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	126, // 334: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	147, // 335: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	148, // 336: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	151, // 337: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	148, // 338: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	157, // 339: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	148, // 340: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	155, // 341: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	160, // 342: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	158, // 343: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	158, // 344: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	163, // 345: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	171, // 346: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	173, // 347: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	163, // 348: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	176, // 349: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	168, // 350: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	164, // 351: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	180, // 352: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	168, // 353: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 354: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 355: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	185, // 356: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	187, // 357: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	189, // 358: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	204, // 359: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	207, // 360: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	204, // 361: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	204, // 362: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	204, // 363: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	204, // 364: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	213, // 365: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	215, // 366: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	217, // 367: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	221, // 368: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	223, // 369: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	225, // 370: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	191, // 371: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	195, // 372: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	197, // 373: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	199, // 374: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	202, // 375: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	228, // 376: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	231, // 377: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 378: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 379: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 380: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	158, // 381: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	234, // 382: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	236, // 383: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	267, // [267:384] is the sub-list for method output_type
-	150, // [150:267] is the sub-list for method input_type
-	150, // [150:150] is the sub-list for extension type_name
-	150, // [150:150] is the sub-list for extension extendee
-	0,   // [0:150] is the sub-list for field type_name
+	180, // 10: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	256, // 11: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	255, // 12: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	255, // 13: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	19,  // 14: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
+	256, // 15: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	255, // 16: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	20,  // 17: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
+	25,  // 18: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
+	256, // 19: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	30,  // 20: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
+	256, // 21: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	255, // 22: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	37,  // 23: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
+	52,  // 24: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
+	48,  // 25: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
+	255, // 26: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	255, // 27: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	256, // 28: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	255, // 29: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	255, // 30: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	56,  // 31: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
+	255, // 32: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	255, // 33: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	255, // 34: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	255, // 35: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	255, // 36: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	65,  // 37: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
+	67,  // 38: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
+	66,  // 39: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
+	256, // 40: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	256, // 41: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	255, // 42: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	246, // 43: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	136, // 44: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	255, // 45: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	69,  // 46: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
+	164, // 47: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	255, // 48: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	69,  // 49: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	69,  // 50: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	247, // 51: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	136, // 52: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	68,  // 53: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	68,  // 54: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	255, // 55: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	255, // 56: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	248, // 57: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	249, // 58: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	94,  // 59: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	95,  // 60: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	94,  // 61: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	94,  // 62: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	94,  // 63: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	94,  // 64: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	250, // 65: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	112, // 66: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	116, // 67: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	115, // 68: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	251, // 69: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	255, // 70: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	252, // 71: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	126, // 72: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	253, // 73: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	137, // 74: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	137, // 75: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	137, // 76: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	137, // 77: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	137, // 78: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	137, // 79: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	136, // 80: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	255, // 81: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	255, // 82: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	255, // 83: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	255, // 84: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	141, // 85: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	255, // 86: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	255, // 87: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	148, // 88: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	256, // 89: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	255, // 90: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	255, // 91: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	255, // 92: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	167, // 93: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	158, // 94: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	255, // 95: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	255, // 96: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	255, // 97: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	256, // 98: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	164, // 99: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	255, // 100: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	255, // 101: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	9,   // 102: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	158, // 103: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	163, // 104: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	163, // 105: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	163, // 106: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	165, // 107: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	164, // 108: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	256, // 109: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	255, // 110: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	179, // 111: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	179, // 112: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	180, // 113: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	166, // 114: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	255, // 115: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	194, // 116: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	256, // 117: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	255, // 118: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	255, // 119: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	256, // 120: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	201, // 121: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	255, // 122: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	202, // 123: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	202, // 124: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	202, // 125: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	202, // 126: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	202, // 127: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	255, // 128: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	12,  // 129: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	209, // 130: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	212, // 131: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	255, // 132: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	256, // 133: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	255, // 134: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	256, // 135: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	213, // 136: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	256, // 137: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	213, // 138: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	256, // 139: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	227, // 140: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	228, // 141: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	254, // 142: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	256, // 143: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	255, // 144: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	228, // 145: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 146: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	235, // 147: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	255, // 148: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	238, // 149: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	255, // 150: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	238, // 151: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	241, // 152: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	255, // 153: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	241, // 154: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	256, // 155: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 156: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 157: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 158: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 159: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 160: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 161: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 162: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 163: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 164: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 165: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 166: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 167: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 168: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 169: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 170: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 171: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 172: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 173: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 174: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 175: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 176: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 177: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 178: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 179: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 180: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 181: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 182: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 183: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 184: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 185: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 186: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 187: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 188: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 189: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 190: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 191: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 192: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 193: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 194: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 195: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 196: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 197: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 198: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 199: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 200: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 201: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 202: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 203: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 204: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 205: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 206: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 207: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 208: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 209: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 210: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 211: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 212: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 213: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 214: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 215: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 216: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 217: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 218: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 219: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 220: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 221: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 222: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 223: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 224: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 225: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 226: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 227: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 228: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 229: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 230: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 231: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 232: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 233: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	169, // 234: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	170, // 235: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	172, // 236: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	174, // 237: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	175, // 238: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	177, // 239: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	178, // 240: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	181, // 241: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	183, // 242: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	184, // 243: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	186, // 244: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	188, // 245: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	190, // 246: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	191, // 247: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	192, // 248: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	193, // 249: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	195, // 250: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	197, // 251: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	214, // 252: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	215, // 253: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	217, // 254: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	218, // 255: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	219, // 256: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	220, // 257: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	221, // 258: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	223, // 259: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	225, // 260: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	229, // 261: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	231, // 262: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	233, // 263: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	199, // 264: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	203, // 265: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	205, // 266: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	207, // 267: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	210, // 268: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	236, // 269: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	239, // 270: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 271: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 272: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 273: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 274: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	242, // 275: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	244, // 276: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 277: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 278: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 279: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 280: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 281: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 282: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 283: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 284: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 285: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 286: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 287: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 288: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 289: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 290: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 291: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 292: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 293: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 294: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 295: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 296: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 297: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 298: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 299: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 300: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 301: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 302: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 303: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 304: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 305: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 306: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 307: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 308: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 309: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 310: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 311: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 312: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 313: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 314: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 315: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 316: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 317: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 318: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 319: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 320: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 321: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 322: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 323: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 324: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 325: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 326: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 327: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 328: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 329: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 330: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 331: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 332: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 333: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 334: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 335: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 336: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 337: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 338: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 339: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 340: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 341: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 342: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 343: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 344: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 345: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 346: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 347: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 348: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 349: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 350: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 351: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 352: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 353: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 354: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 355: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	171, // 356: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	173, // 357: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 358: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	176, // 359: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 360: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 361: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	182, // 362: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	179, // 363: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	185, // 364: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	187, // 365: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	189, // 366: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 367: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 368: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 369: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	194, // 370: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	196, // 371: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	198, // 372: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	213, // 373: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	216, // 374: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	213, // 375: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	213, // 376: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	213, // 377: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	213, // 378: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	222, // 379: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	224, // 380: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	226, // 381: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	230, // 382: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	232, // 383: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	234, // 384: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	200, // 385: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	204, // 386: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	206, // 387: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	208, // 388: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	211, // 389: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	237, // 390: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	240, // 391: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 392: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 393: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 394: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 395: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	243, // 396: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	245, // 397: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	277, // [277:398] is the sub-list for method output_type
+	156, // [156:277] is the sub-list for method input_type
+	156, // [156:156] is the sub-list for extension type_name
+	156, // [156:156] is the sub-list for extension extendee
+	0,   // [0:156] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -17548,14 +18155,15 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[102].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[126].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[152].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[199].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[183].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[208].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   246,
+			NumMessages:   255,
 			NumExtensions: 0,
 			NumServices:   14,
 		},

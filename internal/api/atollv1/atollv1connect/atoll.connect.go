@@ -307,6 +307,18 @@ const (
 	// RemoteServiceSetRemoteScheduleProcedure is the fully-qualified name of the RemoteService's
 	// SetRemoteSchedule RPC.
 	RemoteServiceSetRemoteScheduleProcedure = "/atoll.v1.RemoteService/SetRemoteSchedule"
+	// RemoteServiceSetRemoteRuleProcedure is the fully-qualified name of the RemoteService's
+	// SetRemoteRule RPC.
+	RemoteServiceSetRemoteRuleProcedure = "/atoll.v1.RemoteService/SetRemoteRule"
+	// RemoteServiceUpdateRemoteRuleProcedure is the fully-qualified name of the RemoteService's
+	// UpdateRemoteRule RPC.
+	RemoteServiceUpdateRemoteRuleProcedure = "/atoll.v1.RemoteService/UpdateRemoteRule"
+	// RemoteServiceRemoveRemoteRuleProcedure is the fully-qualified name of the RemoteService's
+	// RemoveRemoteRule RPC.
+	RemoteServiceRemoveRemoteRuleProcedure = "/atoll.v1.RemoteService/RemoveRemoteRule"
+	// RemoteServiceListRemoteRulesProcedure is the fully-qualified name of the RemoteService's
+	// ListRemoteRules RPC.
+	RemoteServiceListRemoteRulesProcedure = "/atoll.v1.RemoteService/ListRemoteRules"
 	// RemoteServiceListCopiesProcedure is the fully-qualified name of the RemoteService's ListCopies
 	// RPC.
 	RemoteServiceListCopiesProcedure = "/atoll.v1.RemoteService/ListCopies"
@@ -3262,6 +3274,14 @@ type RemoteServiceClient interface {
 	CopyToRemote(context.Context, *atollv1.CopyToRemoteRequest) (*atollv1.RemoteTasks, error)
 	// SetRemoteSchedule has the versions of a medium's schedule copied, or ends that.
 	SetRemoteSchedule(context.Context, *atollv1.SetRemoteScheduleRequest) (*atollv1.CopyState, error)
+	// SetRemoteRule adds a rule, or replaces the paths and the schedule of one.
+	SetRemoteRule(context.Context, *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error)
+	// UpdateRemoteRule pauses or resumes a rule, or has it copy its media now.
+	UpdateRemoteRule(context.Context, *atollv1.UpdateRemoteRuleRequest) (*atollv1.RemoteRule, error)
+	// RemoveRemoteRule removes a rule. Its copies stay in the store.
+	RemoveRemoteRule(context.Context, *atollv1.RemoveRemoteRuleRequest) (*atollv1.RemoveRemoteRuleResponse, error)
+	// ListRemoteRules lists the rules, and the media that nothing protects.
+	ListRemoteRules(context.Context, *atollv1.ListRemoteRulesRequest) (*atollv1.ListRemoteRulesResponse, error)
 	// ListCopies lists what a store holds, also from other clusters.
 	ListCopies(context.Context, *atollv1.ListCopiesRequest) (*atollv1.ListCopiesResponse, error)
 	// VerifyRemote starts a task that checks copies without restoring them.
@@ -3325,6 +3345,30 @@ func NewRemoteServiceClient(httpClient connect.HTTPClient, baseURL string, opts 
 			connect.WithSchema(remoteServiceMethods.ByName("SetRemoteSchedule")),
 			connect.WithClientOptions(opts...),
 		),
+		setRemoteRule: connect.NewClient[atollv1.SetRemoteRuleRequest, atollv1.SetRemoteRuleResponse](
+			httpClient,
+			baseURL+RemoteServiceSetRemoteRuleProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("SetRemoteRule")),
+			connect.WithClientOptions(opts...),
+		),
+		updateRemoteRule: connect.NewClient[atollv1.UpdateRemoteRuleRequest, atollv1.RemoteRule](
+			httpClient,
+			baseURL+RemoteServiceUpdateRemoteRuleProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("UpdateRemoteRule")),
+			connect.WithClientOptions(opts...),
+		),
+		removeRemoteRule: connect.NewClient[atollv1.RemoveRemoteRuleRequest, atollv1.RemoveRemoteRuleResponse](
+			httpClient,
+			baseURL+RemoteServiceRemoveRemoteRuleProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("RemoveRemoteRule")),
+			connect.WithClientOptions(opts...),
+		),
+		listRemoteRules: connect.NewClient[atollv1.ListRemoteRulesRequest, atollv1.ListRemoteRulesResponse](
+			httpClient,
+			baseURL+RemoteServiceListRemoteRulesProcedure,
+			connect.WithSchema(remoteServiceMethods.ByName("ListRemoteRules")),
+			connect.WithClientOptions(opts...),
+		),
 		listCopies: connect.NewClient[atollv1.ListCopiesRequest, atollv1.ListCopiesResponse](
 			httpClient,
 			baseURL+RemoteServiceListCopiesProcedure,
@@ -3361,6 +3405,10 @@ type remoteServiceClient struct {
 	removeRemote      *connect.Client[atollv1.RemoveRemoteRequest, atollv1.RemoveRemoteResponse]
 	copyToRemote      *connect.Client[atollv1.CopyToRemoteRequest, atollv1.RemoteTasks]
 	setRemoteSchedule *connect.Client[atollv1.SetRemoteScheduleRequest, atollv1.CopyState]
+	setRemoteRule     *connect.Client[atollv1.SetRemoteRuleRequest, atollv1.SetRemoteRuleResponse]
+	updateRemoteRule  *connect.Client[atollv1.UpdateRemoteRuleRequest, atollv1.RemoteRule]
+	removeRemoteRule  *connect.Client[atollv1.RemoveRemoteRuleRequest, atollv1.RemoveRemoteRuleResponse]
+	listRemoteRules   *connect.Client[atollv1.ListRemoteRulesRequest, atollv1.ListRemoteRulesResponse]
 	listCopies        *connect.Client[atollv1.ListCopiesRequest, atollv1.ListCopiesResponse]
 	verifyRemote      *connect.Client[atollv1.VerifyRemoteRequest, atollv1.RemoteTasks]
 	restoreFromRemote *connect.Client[atollv1.RestoreFromRemoteRequest, atollv1.RemoteTasks]
@@ -3430,6 +3478,42 @@ func (c *remoteServiceClient) SetRemoteSchedule(ctx context.Context, req *atollv
 	return nil, err
 }
 
+// SetRemoteRule calls atoll.v1.RemoteService.SetRemoteRule.
+func (c *remoteServiceClient) SetRemoteRule(ctx context.Context, req *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error) {
+	response, err := c.setRemoteRule.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// UpdateRemoteRule calls atoll.v1.RemoteService.UpdateRemoteRule.
+func (c *remoteServiceClient) UpdateRemoteRule(ctx context.Context, req *atollv1.UpdateRemoteRuleRequest) (*atollv1.RemoteRule, error) {
+	response, err := c.updateRemoteRule.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// RemoveRemoteRule calls atoll.v1.RemoteService.RemoveRemoteRule.
+func (c *remoteServiceClient) RemoveRemoteRule(ctx context.Context, req *atollv1.RemoveRemoteRuleRequest) (*atollv1.RemoveRemoteRuleResponse, error) {
+	response, err := c.removeRemoteRule.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListRemoteRules calls atoll.v1.RemoteService.ListRemoteRules.
+func (c *remoteServiceClient) ListRemoteRules(ctx context.Context, req *atollv1.ListRemoteRulesRequest) (*atollv1.ListRemoteRulesResponse, error) {
+	response, err := c.listRemoteRules.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ListCopies calls atoll.v1.RemoteService.ListCopies.
 func (c *remoteServiceClient) ListCopies(ctx context.Context, req *atollv1.ListCopiesRequest) (*atollv1.ListCopiesResponse, error) {
 	response, err := c.listCopies.CallUnary(ctx, connect.NewRequest(req))
@@ -3484,6 +3568,14 @@ type RemoteServiceHandler interface {
 	CopyToRemote(context.Context, *atollv1.CopyToRemoteRequest) (*atollv1.RemoteTasks, error)
 	// SetRemoteSchedule has the versions of a medium's schedule copied, or ends that.
 	SetRemoteSchedule(context.Context, *atollv1.SetRemoteScheduleRequest) (*atollv1.CopyState, error)
+	// SetRemoteRule adds a rule, or replaces the paths and the schedule of one.
+	SetRemoteRule(context.Context, *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error)
+	// UpdateRemoteRule pauses or resumes a rule, or has it copy its media now.
+	UpdateRemoteRule(context.Context, *atollv1.UpdateRemoteRuleRequest) (*atollv1.RemoteRule, error)
+	// RemoveRemoteRule removes a rule. Its copies stay in the store.
+	RemoveRemoteRule(context.Context, *atollv1.RemoveRemoteRuleRequest) (*atollv1.RemoveRemoteRuleResponse, error)
+	// ListRemoteRules lists the rules, and the media that nothing protects.
+	ListRemoteRules(context.Context, *atollv1.ListRemoteRulesRequest) (*atollv1.ListRemoteRulesResponse, error)
 	// ListCopies lists what a store holds, also from other clusters.
 	ListCopies(context.Context, *atollv1.ListCopiesRequest) (*atollv1.ListCopiesResponse, error)
 	// VerifyRemote starts a task that checks copies without restoring them.
@@ -3543,6 +3635,30 @@ func NewRemoteServiceHandler(svc RemoteServiceHandler, opts ...connect.HandlerOp
 		connect.WithSchema(remoteServiceMethods.ByName("SetRemoteSchedule")),
 		connect.WithHandlerOptions(opts...),
 	)
+	remoteServiceSetRemoteRuleHandler := connect.NewUnaryHandlerSimple(
+		RemoteServiceSetRemoteRuleProcedure,
+		svc.SetRemoteRule,
+		connect.WithSchema(remoteServiceMethods.ByName("SetRemoteRule")),
+		connect.WithHandlerOptions(opts...),
+	)
+	remoteServiceUpdateRemoteRuleHandler := connect.NewUnaryHandlerSimple(
+		RemoteServiceUpdateRemoteRuleProcedure,
+		svc.UpdateRemoteRule,
+		connect.WithSchema(remoteServiceMethods.ByName("UpdateRemoteRule")),
+		connect.WithHandlerOptions(opts...),
+	)
+	remoteServiceRemoveRemoteRuleHandler := connect.NewUnaryHandlerSimple(
+		RemoteServiceRemoveRemoteRuleProcedure,
+		svc.RemoveRemoteRule,
+		connect.WithSchema(remoteServiceMethods.ByName("RemoveRemoteRule")),
+		connect.WithHandlerOptions(opts...),
+	)
+	remoteServiceListRemoteRulesHandler := connect.NewUnaryHandlerSimple(
+		RemoteServiceListRemoteRulesProcedure,
+		svc.ListRemoteRules,
+		connect.WithSchema(remoteServiceMethods.ByName("ListRemoteRules")),
+		connect.WithHandlerOptions(opts...),
+	)
 	remoteServiceListCopiesHandler := connect.NewUnaryHandlerSimple(
 		RemoteServiceListCopiesProcedure,
 		svc.ListCopies,
@@ -3583,6 +3699,14 @@ func NewRemoteServiceHandler(svc RemoteServiceHandler, opts ...connect.HandlerOp
 			remoteServiceCopyToRemoteHandler.ServeHTTP(w, r)
 		case RemoteServiceSetRemoteScheduleProcedure:
 			remoteServiceSetRemoteScheduleHandler.ServeHTTP(w, r)
+		case RemoteServiceSetRemoteRuleProcedure:
+			remoteServiceSetRemoteRuleHandler.ServeHTTP(w, r)
+		case RemoteServiceUpdateRemoteRuleProcedure:
+			remoteServiceUpdateRemoteRuleHandler.ServeHTTP(w, r)
+		case RemoteServiceRemoveRemoteRuleProcedure:
+			remoteServiceRemoveRemoteRuleHandler.ServeHTTP(w, r)
+		case RemoteServiceListRemoteRulesProcedure:
+			remoteServiceListRemoteRulesHandler.ServeHTTP(w, r)
 		case RemoteServiceListCopiesProcedure:
 			remoteServiceListCopiesHandler.ServeHTTP(w, r)
 		case RemoteServiceVerifyRemoteProcedure:
@@ -3626,6 +3750,22 @@ func (UnimplementedRemoteServiceHandler) CopyToRemote(context.Context, *atollv1.
 
 func (UnimplementedRemoteServiceHandler) SetRemoteSchedule(context.Context, *atollv1.SetRemoteScheduleRequest) (*atollv1.CopyState, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.SetRemoteSchedule is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) SetRemoteRule(context.Context, *atollv1.SetRemoteRuleRequest) (*atollv1.SetRemoteRuleResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.SetRemoteRule is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) UpdateRemoteRule(context.Context, *atollv1.UpdateRemoteRuleRequest) (*atollv1.RemoteRule, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.UpdateRemoteRule is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) RemoveRemoteRule(context.Context, *atollv1.RemoveRemoteRuleRequest) (*atollv1.RemoveRemoteRuleResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.RemoveRemoteRule is not implemented"))
+}
+
+func (UnimplementedRemoteServiceHandler) ListRemoteRules(context.Context, *atollv1.ListRemoteRulesRequest) (*atollv1.ListRemoteRulesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("atoll.v1.RemoteService.ListRemoteRules is not implemented"))
 }
 
 func (UnimplementedRemoteServiceHandler) ListCopies(context.Context, *atollv1.ListCopiesRequest) (*atollv1.ListCopiesResponse, error) {

@@ -1,0 +1,199 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/atollstore/atoll/internal/api"
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/cli/client"
+)
+
+func (a *App) remoteRule() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "rule",
+		Short: "Copy media, directories or everything on a schedule",
+		Long: `A rule copies media to a store on a schedule, and deletes old copies. It goes by
+names, so it also covers media that are created or renamed later. The media of
+one rule are copied as of one instant, and kept and restored as a group.`,
+	}
+	cmd.AddCommand(a.ruleSet(), a.ruleList(), a.ruleRemove(),
+		a.ruleUpdate("pause", "Stop a rule from making and deleting copies", &atollv1.UpdateRemoteRuleRequest{Paused: new(true)}),
+		a.ruleUpdate("resume", "Resume a paused rule, beginning with a copy", &atollv1.UpdateRemoteRuleRequest{Paused: new(false)}),
+		a.ruleUpdate("run", "Start a rule's next copies now", &atollv1.UpdateRemoteRuleRequest{Run: true}))
+	return cmd
+}
+
+func (a *App) completeRule(_ *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+	if len(args) > 0 {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	return a.complete(args, prefix, func(ctx context.Context, c *api.Client) (names []string, err error) {
+		r, err := c.Remotes.ListRemoteRules(ctx, &atollv1.ListRemoteRulesRequest{})
+		for _, rule := range r.GetRules() {
+			names = append(names, rule.Name)
+		}
+		return names, err
+	})
+}
+
+func (a *App) ruleSet() *cobra.Command {
+	q := &atollv1.SetRemoteRuleRequest{}
+	cmd := &cobra.Command{
+		Use:   "set RULE REMOTE (NAME... | --all) --keep SCHEDULE",
+		Short: "Add or change a rule",
+		Long: `Add a rule, or replace the names and the schedule of one. Each NAME is a medium
+or a directory. --keep is both the schedule and the retention:
+"hourly=24,daily=30" copies now and then every hour, and keeps the last copy of
+each of 24 hours and 30 days. If several rules for a remote cover a medium, the
+one with the longest matching NAME copies it.`,
+		Example: `  atoll remote rule set nightly vault --all --keep daily=30,monthly=12
+  atoll remote rule set pg vault pg/data pg/wal --keep hourly=24,daily=30`,
+		Args: func(_ *cobra.Command, args []string) error {
+			switch {
+			case len(args) < 2 || q.All == (len(args) > 2):
+				return client.Usagef("want a name for the rule, a remote, and either names or --all")
+			case q.Keep == "":
+				return client.Usagef("want --keep, such as daily=30")
+			}
+			return nil
+		},
+		Annotations: map[string]string{listedKind: kindAny.listed()},
+		ValidArgsFunction: func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
+			if len(args) == 0 {
+				return a.completeRule(cmd, args, prefix)
+			}
+			return a.completeRemote(true)(cmd, args[1:], prefix)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			q.Name, q.Remote = args[0], args[1]
+			for _, name := range volumeNames(args[2:]) {
+				q.Paths = append(q.Paths, strings.TrimSuffix(name, "/"))
+			}
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+				r, err := c.Remotes.SetRemoteRule(ctx, q)
+				if err != nil {
+					return err
+				}
+				return a.Show(r, func() {
+					a.printRule(r.Rule)
+					for _, note := range r.Notes {
+						a.Wrapped("  - ", note)
+					}
+				})
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&q.All, "all", false, "cover every medium of the cluster")
+	cmd.Flags().StringVar(&q.Keep, "keep", "", "when to copy and what to keep, such as daily=30")
+	return cmd
+}
+
+func (a *App) printRule(r *atollv1.RemoteRule) {
+	if r.Paused {
+		fmt.Fprintf(a.Out, "%s: paused; its copies stay in %s\n", r.Name, r.Remote)
+		return
+	}
+	fmt.Fprintf(a.Out, "%s: copies %s to %s every %s, keeping %s\n",
+		r.Name, plural(int(r.Media), "medium", "media"), r.Remote, atoll.FormatDuration(r.Interval.AsDuration()), r.Keep)
+}
+
+func (a *App) ruleUpdate(verb, short string, q *atollv1.UpdateRemoteRuleRequest) *cobra.Command {
+	return &cobra.Command{
+		Use:               verb + " RULE",
+		Short:             short,
+		Args:              exactArgs(1, "a rule"),
+		ValidArgsFunction: a.completeRule,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			q.Name = args[0]
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+				r, err := c.Remotes.UpdateRemoteRule(ctx, q)
+				if err != nil {
+					return err
+				}
+				return a.Show(r, func() {
+					if a.printRule(r); q.Run {
+						a.Hint(`the copies are starting; "atoll remote status" shows when they have arrived`)
+					}
+				})
+			})
+		},
+	}
+}
+
+func (a *App) ruleRemove() *cobra.Command {
+	return &cobra.Command{
+		Use:               "rm RULE",
+		Aliases:           []string{"remove"},
+		Short:             "Remove a rule; its copies stay",
+		Args:              exactArgs(1, "a rule"),
+		ValidArgsFunction: a.completeRule,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+				r, err := c.Remotes.RemoveRemoteRule(ctx, &atollv1.RemoveRemoteRuleRequest{Name: args[0]})
+				if err != nil {
+					return err
+				}
+				return a.Show(r, func() { fmt.Fprintf(a.Out, "removed rule %s; its copies stay\n", args[0]) })
+			})
+		},
+	}
+}
+
+func (a *App) ruleList() *cobra.Command {
+	return &cobra.Command{
+		Use:     "ls",
+		Aliases: []string{"list"},
+		Short:   "List the rules, and the media that are not protected",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.Work(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+				r, err := c.Remotes.ListRemoteRules(ctx, &atollv1.ListRemoteRulesRequest{})
+				if err != nil {
+					return err
+				}
+				return client.ShowList(&a.App, r, r.Rules, func() {
+					a.printRules(r.Rules)
+					a.printUnprotected("", r.Unprotected)
+				})
+			})
+		},
+	}
+}
+
+func (a *App) printRules(rules []*atollv1.RemoteRule) {
+	if len(rules) == 0 {
+		a.Hint(`no rules; see "atoll remote rule set --help"`)
+		return
+	}
+	var rows [][]string
+	for _, r := range rules {
+		state := "active"
+		if r.Paused {
+			state = "paused"
+		}
+		rows = append(rows, []string{r.Name, r.Remote, state, fmt.Sprint(r.Media), r.Keep, cmp.Or(strings.Join(r.Paths, " "), "(all)")})
+	}
+	a.Table([]string{"RULE", "REMOTE", "STATE", ">MEDIA", "KEEP", "COVERS"}, rows)
+	for _, r := range rules {
+		if r.Error != "" {
+			a.Wrapped("  - ", r.Name+": "+client.Printable(r.Error))
+		}
+	}
+}
+
+func (a *App) printUnprotected(prefix string, u *atollv1.UnprotectedMedia) {
+	if u.GetCount() == 0 {
+		return
+	}
+	text := "not protected: " + client.Printable(strings.Join(u.Names, ", "))
+	if more := int(u.Count) - len(u.Names); more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	a.Wrapped(prefix, text+`; see "atoll remote rule"`)
+}

@@ -1,0 +1,144 @@
+package maintenance
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/atollstore/atoll/internal/api/atollv1"
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// maxMadeBy bounds the bytes of a batch's PropMadeBy, since a version's properties are limited.
+const maxMadeBy = 1024
+
+// dueSchedule is a schedule that wants a version now.
+type dueSchedule struct {
+	catalog.Schedule
+	medium  catalog.Medium
+	rules   []settings.Rule
+	done    map[string]time.Time // done has the names of the rules that are due.
+	remotes []string             // These stores follow the schedule.
+}
+
+// batch holds schedules whose versions are made at one instant, so that their copies fit together.
+type batch struct {
+	members  []dueSchedule
+	interval time.Duration
+	due      map[string]bool // due says of each rule of a member whether it is due.
+	names    []string        // names has the rules that are due, in the members' order.
+}
+
+func (b *batch) madeBy() string { return strings.Join(b.names, ",") }
+
+// accepts reports whether a schedule can join. All versions of a batch name the same rules, so the
+// members must agree on which are due.
+func (b *batch) accepts(s dueSchedule) bool {
+	if len(s.remotes) == 0 || len(b.members[0].remotes) == 0 || settings.Interval(s.rules) != b.interval || len(b.madeBy())+len(s.Spec) > maxMadeBy {
+		return false
+	}
+	return !slices.ContainsFunc(s.rules, func(r settings.Rule) bool {
+		due, known := b.due[r.Name]
+		return known && due == s.done[r.Name].IsZero()
+	})
+}
+
+// addToBatch adds a schedule to the first batch that accepts it, or to a new one.
+func addToBatch(batches []*batch, s dueSchedule) []*batch {
+	i := slices.IndexFunc(batches, func(b *batch) bool { return b.accepts(s) })
+	if i < 0 {
+		i, batches = len(batches), append(batches, &batch{interval: settings.Interval(s.rules), due: map[string]bool{}})
+	}
+	b := batches[i]
+	b.members = append(b.members, s)
+	for _, r := range s.rules {
+		_, due := s.done[r.Name]
+		if due && !b.due[r.Name] {
+			b.names = append(b.names, r.Name)
+		}
+		b.due[r.Name] = due
+	}
+	return batches
+}
+
+// runBatch creates a batch's versions, and applies retention. It records the attempt first, so that
+// an unreachable medium is retried only after retrySchedule.
+func (w *Worker) runBatch(ctx context.Context, b *batch, now time.Time) error {
+	var members []dueSchedule
+	var media []catalog.Medium
+	var errs []error
+	for _, s := range b.members {
+		var err error
+		if s.Schedule, err = w.cat.NoteSchedule(ctx, s.Schedule, nil, now.Add(retrySchedule)); err != nil {
+			errs = append(errs, err) // Another leader may be running the schedule.
+			continue
+		}
+		members, media = append(members, s), append(media, s.medium)
+	}
+	versions, failures := w.opts.Versions.SnapshotAvailable(ctx, media, "by schedule", map[string]string{PropMadeBy: b.madeBy()})
+	groups := b.groups(versions)
+	for i, s := range members {
+		if failures[i] == nil {
+			failures[i] = w.wantCopies(ctx, s, versions[i].Number, groups)
+		}
+		if failures[i] == nil {
+			_, failures[i] = w.cat.NoteSchedule(ctx, s.Schedule, s.done, time.Time{})
+		}
+	}
+	for i, s := range members {
+		if failures[i] == nil {
+			failures[i] = w.thin(ctx, s.medium, s.rules)
+		}
+		errs = append(errs, scheduleError(s.Schedule, failures[i]))
+	}
+	return errors.Join(errs...)
+}
+
+// groups returns the group that the versions form at each remote. A medium alone forms none.
+func (b *batch) groups(versions []*atollv1.Version) map[string]catalog.CopyGroup {
+	sizes, groups := map[string]int{}, map[string]catalog.CopyGroup{}
+	for _, s := range b.members {
+		for _, remote := range s.remotes {
+			sizes[remote]++
+		}
+	}
+	for remote, size := range sizes {
+		if size > 1 {
+			groups[remote] = mediaset.CopyGroup(catalog.ScheduleSeries(b.interval), size, versions)
+		}
+	}
+	return groups
+}
+
+// wantCopies has a version copied to the stores that follow the medium's schedule.
+func (w *Worker) wantCopies(ctx context.Context, s dueSchedule, version uint64, groups map[string]catalog.CopyGroup) error {
+	for _, remote := range w.storesFollowing(s.Medium) { // A store may have been added since the batch was formed.
+		var group catalog.CopyGroup
+		if slices.Contains(s.remotes, remote) {
+			group = groups[remote]
+		}
+		_, err := w.cat.UpdateRemoteCopy(ctx, s.medium, remote, func(c *catalog.RemoteCopy) {
+			if c.Wanted < version || group.ID != "" || c.WantedGroup.ID == "" { // A newer group may have just been asked for.
+				c.Wanted, c.WantedGroup = version, group
+			}
+		})
+		if err != nil && !errors.Is(err, atoll.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *Worker) storesFollowing(id atoll.MediumID) (remotes []string) {
+	for remote, c := range w.cat.State().CopiesOf(id) {
+		if c.Scheduled {
+			remotes = append(remotes, remote)
+		}
+	}
+	return remotes
+}

@@ -1,0 +1,163 @@
+package offsite
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// group is what a store has of the copies that were taken at one instant.
+type group struct {
+	catalog.CopyGroup
+	copies  map[string]Copy // The key is the source.
+	intact  int             // intact counts the copies that restore.
+	earlier []*group        // These groups precede this one in a medium's history.
+}
+
+func (g *group) complete() bool { return g.Size > 0 && g.intact >= g.Size }
+
+// restores reports whether the group has an intact copy of a medium.
+func (g *group) restores(source string) bool {
+	c, found := g.copies[source]
+	return found && c.Restorable() == nil
+}
+
+// series identifies a succession of groups in a store.
+type series struct{ cluster, name string }
+
+func (c Copy) series() series { return series{clusterOf(c.Medium), c.Meta.Member.Series} }
+
+// groupsOf returns the groups of each series, the newest first. The media's histories give the order,
+// and times decide only between groups that no medium links.
+func groupsOf(media []history) map[series][]*group {
+	found := map[series]map[string]*group{}
+	for _, h := range media {
+		previous := map[series]*group{}
+		for _, c := range filter(h.copies, func(c Copy) bool { return c.Meta.Member.ID != "" }) {
+			s, id := c.series(), c.Meta.Member.ID
+			if found[s] == nil {
+				found[s] = map[string]*group{}
+			}
+			if found[s][id] == nil {
+				found[s][id] = &group{CopyGroup: c.Meta.Member, copies: map[string]Copy{}}
+			}
+			g := found[s][id]
+			if !g.restores(h.source) { // A retry may have stored the version twice.
+				if g.copies[h.source] = c; c.Restorable() == nil {
+					g.intact++
+				}
+			}
+			if p := previous[s]; p != nil && !slices.Contains(g.earlier, p) {
+				g.earlier = append(g.earlier, p)
+			}
+			previous[s] = g
+		}
+	}
+	ordered := map[series][]*group{}
+	for s, groups := range found {
+		ordered[s] = newestFirst(slices.Collect(maps.Values(groups)))
+	}
+	return ordered
+}
+
+// newestFirst sorts groups topologically.
+func newestFirst(groups []*group) (sorted []*group) {
+	seen := map[*group]bool{}
+	var visit func([]*group)
+	visit = func(groups []*group) {
+		slices.SortFunc(groups, func(a, b *group) int { return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.ID, b.ID)) })
+		for _, g := range groups {
+			if !seen[g] {
+				seen[g] = true
+				visit(g.earlier)
+				sorted = append(sorted, g)
+			}
+		}
+	}
+	visit(groups)
+	slices.Reverse(sorted)
+	return sorted
+}
+
+// keptGroups returns the IDs of the groups of a series, given the newest first, that retention keeps
+// whole. Only complete groups count for its periods, so an incomplete one replaces none.
+func keptGroups(rules []settings.Rule, groups []*group) map[string]bool {
+	kept := map[string]bool{}
+	groups = filter(groups, func(g *group) bool { return g.Size > 0 })
+	if len(groups) > 1 && !groups[0].complete() { // A restore may prefer the group before, even if that is incomplete too.
+		kept[groups[1].ID] = true
+	}
+	var complete []Copy
+	for _, g := range slices.Backward(filter(groups, (*group).complete)) {
+		var c Copy
+		c.ID, c.Time = g.ID, g.Time
+		complete = append(complete, c)
+	}
+	for _, r := range rules {
+		for _, c := range keptBy(r, complete) {
+			kept[c.ID] = true
+		}
+	}
+	return kept
+}
+
+// policy is the retention of a medium. It applies to the copies of one rule, or for "" to those of
+// the medium's own schedule, so a medium that changes its rule loses no history.
+type policy struct{ rule, keep string }
+
+// policiesOf returns the retention of this cluster's media at a remote, by their sources.
+func policiesOf(st *catalog.State, remote string) map[string]policy {
+	policies := map[string]policy{}
+	for key, c := range st.RemoteCopies {
+		rule, ruled := st.RemoteRules[c.Rule]
+		switch source := sourceName(st.Cluster.ID, key.Medium); {
+		case key.Remote != remote:
+		case c.Scheduled:
+			policies[source] = policy{keep: c.Keep}
+		case ruled && !rule.Paused && rule.Remote == remote:
+			policies[source] = policy{rule.Name, rule.Keep}
+		}
+	}
+	return policies
+}
+
+// expiredUnder returns the copies that neither their medium's retention nor their group keeps. The
+// listing must have all media of those groups.
+func (l Listing) expiredUnder(policies map[string]policy) (out []Copy, err error) {
+	type retention struct {
+		series
+		keep string
+	}
+	groups, kept := groupsOf(l.media), map[retention]map[string]bool{}
+	for _, h := range l.media {
+		p := policies[h.source]
+		rules, err := settings.ParseSchedule(p.keep)
+		if err != nil {
+			return nil, err
+		}
+		for _, c := range expired(rules, filter(h.copies, func(c Copy) bool { return c.Meta.Rule == p.rule })) {
+			key := retention{c.series(), p.keep}
+			if kept[key] == nil {
+				kept[key] = keptGroups(rules, groups[key.series])
+			}
+			if !kept[key][c.Meta.Member.ID] {
+				out = append(out, c)
+			}
+		}
+	}
+	return out, nil
+}
+
+// awaitsGroup reports whether other copies of a job's group are still expected to arrive.
+func awaitsGroup(st *catalog.State, j catalog.RemoteJob) bool {
+	for _, other := range st.RemoteJobs {
+		c := st.RemoteCopies[catalog.RemoteCopyKey{Medium: other.Medium, Remote: other.Remote}]
+		if j.Group.ID != "" && other.Group.ID == j.Group.ID && other.Active() && c.Error == "" && c.Last.Version < other.Version {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,201 @@
+package offsite
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/mediaset"
+	"github.com/atollstore/atoll/internal/retry"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+const (
+	// assignEvery is how often the leader compares the rules with the names of all media.
+	assignEvery = 15 * time.Second
+	// ruleLimit bounds the time in which a rule's versions are made and its jobs added.
+	ruleLimit = 30 * time.Minute
+	// A rule that has missed a medium runs again after this fraction of its interval, at least after a minute.
+	retriesPerInterval = 24
+	// stuckAfter is the number of failures in a row after which a copy no longer holds up the next group.
+	stuckAfter = 4
+)
+
+// followRules runs the rules that are due while this server leads, until ctx ends. They run
+// concurrently, so that an unavailable medium delays only its own rule.
+func (r *Runner) followRules(ctx context.Context) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	var running sync.Map
+	start := func(name string, work func(context.Context) error) {
+		if _, busy := running.LoadOrStore(name, true); busy {
+			return
+		}
+		wg.Go(func() {
+			defer running.Delete(name)
+			limited, cancel := context.WithTimeout(ctx, ruleLimit)
+			defer cancel()
+			if err := work(limited); err != nil && ctx.Err() == nil {
+				r.opts.Log.Warn("rule of a remote not followed; retrying", "rule", name, "err", err)
+			}
+		})
+	}
+	var assigned time.Time
+	for range retry.Every(ctx, leadEvery) {
+		st := r.cat.State()
+		if len(st.Remotes) == 0 || !r.opts.Leads() || st.Restored != nil {
+			continue
+		}
+		if time.Since(assigned) > assignEvery {
+			assigned = time.Now()
+			start("", func(ctx context.Context) error { return AssignRules(ctx, r.cat) })
+		}
+		for _, rule := range dueRules(st, time.Now()) {
+			start(rule.Name, func(ctx context.Context) error { return r.runRule(ctx, rule) })
+		}
+	}
+}
+
+// holdsUp reports whether the next group of a job's series has to wait for the job.
+func holdsUp(j catalog.RemoteJob) bool { return j.Scheduled && j.Active() && j.Failures < stuckAfter }
+
+// dueRules returns the rules that should copy their media now.
+func dueRules(st *catalog.State, now time.Time) []catalog.RemoteRule {
+	busy, behind := map[string]bool{}, map[string]bool{}
+	for _, j := range st.RemoteJobs {
+		busy[j.Rule] = busy[j.Rule] || holdsUp(j)
+	}
+	for _, c := range st.RemoteCopies {
+		joined := c.Since.After(st.RemoteRules[c.Rule].State.Last)
+		behind[c.Rule] = behind[c.Rule] || !c.Trashed && (c.Error != "" || c.Last.Version == 0 || joined)
+	}
+	return filter(st.RulesFor(""), func(rule catalog.RemoteRule) bool {
+		periods, err := settings.ParseSchedule(rule.Keep)
+		if err != nil || rule.Paused || busy[rule.Name] {
+			return false
+		}
+		last := rule.State.Last
+		if last.Sub(now) > maxClockSkew || slices.ContainsFunc(periods, func(p settings.Rule) bool { return last.Before(p.Period(now)) }) {
+			return true
+		}
+		return (behind[rule.Name] || rule.State.Partial) && now.Sub(last) >= max(settings.Interval(periods)/retriesPerInterval, time.Minute)
+	})
+}
+
+// runRule starts the copies of a rule, unless another leader has just done so.
+func (r *Runner) runRule(ctx context.Context, rule catalog.RemoteRule) error {
+	if err := AssignRules(ctx, r.cat); err != nil { // The media that have records are copied nevertheless.
+		r.opts.Log.Warn("not all media assigned to their rules", "err", err)
+	}
+	_, err := r.cat.UpdateRemoteRule(ctx, rule.Name, func(now *catalog.RemoteRule) error {
+		if now.Paused || !now.State.Last.Equal(rule.State.Last) {
+			return errTaken
+		}
+		now.State.Last, now.State.Partial = time.Now().UTC(), true
+		return nil
+	})
+	if err == nil {
+		failure := r.startGroup(ctx, rule)
+		_, err = r.cat.UpdateRemoteRule(ctx, rule.Name, func(now *catalog.RemoteRule) error {
+			if now.State.Partial, now.State.Error = failure != nil, ""; failure != nil {
+				now.State.Error = fmt.Sprintf("%.500s", failure)
+			}
+			return nil
+		})
+	}
+	if errors.Is(err, errTaken) || errors.Is(err, atoll.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// startGroup takes versions of a rule's media and adds their jobs. It goes on after the failure of a
+// medium, and returns the first.
+func (r *Runner) startGroup(ctx context.Context, rule catalog.RemoteRule) (failure error) {
+	st, size := r.cat.State(), 0
+	copying := copyingNow(st, func(j catalog.RemoteJob) bool { return !holdsUp(j) && j.Scheduled })
+	var writable, followers []catalog.Medium
+	err := r.cat.EachMedium(ctx, "", func(rec catalog.Medium) {
+		if ruleOf(st, rule.Remote, rec).Name != rule.Name {
+			return
+		}
+		key := catalog.RemoteCopyKey{Medium: rec.ID, Remote: rule.Remote}
+		_, recorded := st.RemoteCopies[key]
+		switch size++; {
+		case copying[key]:
+			failure = cmp.Or(failure, fmt.Errorf("an earlier copy of %q keeps failing", rec.Name))
+		case !recorded && len(st.RemoteCopies) >= catalog.MaxRemoteCopies:
+			failure = cmp.Or(failure, fmt.Errorf("%q is left out: a cluster can have %d pairs of a medium and a remote", rec.Name, catalog.MaxRemoteCopies))
+		case mediaset.Mirrored(rec):
+			followers = append(followers, rec)
+		default:
+			writable = append(writable, rec)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	versions, errs := r.opts.Control.SnapshotAvailable(ctx, writable, "for remote "+rule.Remote, map[string]string{PropMadeFor: rule.Remote})
+	group := mediaset.CopyGroup(rule.Name, size, versions)
+	if group.ID == "" {
+		failure = errors.New("its media could not take versions at one instant, and are copied separately; split the rule")
+	}
+	st = r.cat.State()
+	for _, rec := range followers {
+		number, err := FollowerVersion(st, rec)
+		failure = cmp.Or(failure, r.startMember(ctx, rule, group, rec, number, err))
+	}
+	for i, rec := range writable {
+		failure = cmp.Or(failure, r.startMember(ctx, rule, group, rec, versions[i].GetNumber(), errs[i]))
+	}
+	return failure
+}
+
+// startMember adds the job that copies a version, or records the failure that left the medium without one.
+func (r *Runner) startMember(ctx context.Context, rule catalog.RemoteRule, group catalog.CopyGroup, rec catalog.Medium, version uint64, failure error) error {
+	if now, exists := r.cat.State().RemoteRules[rule.Name]; !exists || now.Paused {
+		return nil
+	}
+	if failure == nil {
+		_, failure = r.cat.AddRemoteJob(ctx, catalog.RemoteJob{
+			Kind: catalog.JobCopy, Remote: rule.Remote, Medium: rec.ID, Name: rec.Name, Version: version,
+			Scheduled: true, Rule: rule.Name, Group: group, Process: Primary(ctx, r.cat, rec.ID),
+		})
+	}
+	if failure == nil {
+		return nil
+	}
+	_, err := r.cat.UpdateRemoteCopy(ctx, rec, rule.Remote, func(c *catalog.RemoteCopy) { c.Error = failure.Error() })
+	return errors.Join(fmt.Errorf("%q is left out: %w", rec.Name, failure), err)
+}
+
+// copyingNow returns the media that have an active copy for which counts is true.
+func copyingNow(st *catalog.State, counts func(catalog.RemoteJob) bool) map[catalog.RemoteCopyKey]bool {
+	copying := map[catalog.RemoteCopyKey]bool{}
+	for _, j := range st.RemoteJobs {
+		if j.Kind == catalog.JobCopy && j.Active() && counts(j) {
+			copying[catalog.RemoteCopyKey{Medium: j.Medium, Remote: j.Remote}] = true
+		}
+	}
+	return copying
+}
+
+// FollowerVersion returns the version to copy of a medium that follows another cluster. Given the
+// same state, the versions of a mirror's media are of one instant.
+func FollowerVersion(st *catalog.State, rec catalog.Medium) (uint64, error) {
+	if st.Cluster.Level < catalog.LevelRules { // An older primary would delete the version during its copy.
+		return 0, fmt.Errorf("a copy of the follower %q needs format level %d; upgrade all servers: %w", rec.Name, catalog.LevelRules, atoll.ErrVersion)
+	}
+	m := st.Mirrors[settings.Mirror.Of(rec)]
+	number := m.VersionOf(m.Current(), rec.ID)
+	if number == 0 || m.Role != catalog.MirrorFollower {
+		return 0, fmt.Errorf("%q has no current version from its mirror: %w", rec.Name, atoll.ErrBusy)
+	}
+	return number, nil
+}
