@@ -102,7 +102,7 @@ func schedulesAsRules(st *catalog.State) (rules []catalog.RemoteRule) {
 	byName := map[string]catalog.RemoteRule{}
 	for key, c := range st.RemoteCopies {
 		periods, err := settings.ParseSchedule(c.Keep)
-		if !c.Scheduled || c.Trashed || err != nil {
+		if !c.Scheduled || c.Rule != "" || c.Trashed || err != nil {
 			continue
 		}
 		if c.Interval > 0 && c.Interval < settings.Interval(periods) {

@@ -625,11 +625,12 @@ type GetStatusResponse struct {
 	DefaultReplicas   int32 `protobuf:"varint,26,opt,name=default_replicas,json=defaultReplicas,proto3" json:"default_replicas,omitempty"`         // that usable space is computed with
 	MediaBelowDefault int32 `protobuf:"varint,27,opt,name=media_below_default,json=mediaBelowDefault,proto3" json:"media_below_default,omitempty"` // replicated media with fewer replicas than that
 	// Of raw_total_bytes; what is left of it is free.
-	RawUsedBytes        int64            `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
-	RawReservedBytes    int64            `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
-	RawReclaimableBytes int64            `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
-	Encryption          *Encryption      `protobuf:"bytes,160,opt,name=encryption,proto3" json:"encryption,omitempty"`
-	Remotes             []*RemoteSummary `protobuf:"bytes,120,rep,name=remotes,proto3" json:"remotes,omitempty"` // for administrators
+	RawUsedBytes        int64             `protobuf:"varint,28,opt,name=raw_used_bytes,json=rawUsedBytes,proto3" json:"raw_used_bytes,omitempty"`                      // live data
+	RawReservedBytes    int64             `protobuf:"varint,29,opt,name=raw_reserved_bytes,json=rawReservedBytes,proto3" json:"raw_reserved_bytes,omitempty"`          // set aside and not written yet
+	RawReclaimableBytes int64             `protobuf:"varint,30,opt,name=raw_reclaimable_bytes,json=rawReclaimableBytes,proto3" json:"raw_reclaimable_bytes,omitempty"` // deleted data whose space is being freed
+	Encryption          *Encryption       `protobuf:"bytes,160,opt,name=encryption,proto3" json:"encryption,omitempty"`
+	Remotes             []*RemoteSummary  `protobuf:"bytes,120,rep,name=remotes,proto3" json:"remotes,omitempty"`         // for administrators
+	Unprotected         *UnprotectedMedia `protobuf:"bytes,230,opt,name=unprotected,proto3" json:"unprotected,omitempty"` // for administrators, once a remote exists
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -884,6 +885,13 @@ func (x *GetStatusResponse) GetEncryption() *Encryption {
 func (x *GetStatusResponse) GetRemotes() []*RemoteSummary {
 	if x != nil {
 		return x.Remotes
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetUnprotected() *UnprotectedMedia {
+	if x != nil {
+		return x.Unprotected
 	}
 	return nil
 }
@@ -10621,6 +10629,7 @@ type CopyState struct {
 	Failed        bool                   `protobuf:"varint,10,opt,name=failed,proto3" json:"failed,omitempty"`   // the last attempt did
 	Error         string                 `protobuf:"bytes,11,opt,name=error,proto3" json:"error,omitempty"`      // why; only in ListRemotes
 	Trashed       bool                   `protobuf:"varint,12,opt,name=trashed,proto3" json:"trashed,omitempty"` // the medium is in the trash
+	Rule          string                 `protobuf:"bytes,230,opt,name=rule,proto3" json:"rule,omitempty"`       // that copies the medium
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10737,6 +10746,13 @@ func (x *CopyState) GetTrashed() bool {
 		return x.Trashed
 	}
 	return false
+}
+
+func (x *CopyState) GetRule() string {
+	if x != nil {
+		return x.Rule
+	}
+	return ""
 }
 
 // RemoteSummary sums up the copies at one remote.
@@ -11677,6 +11693,7 @@ type SetRemoteScheduleRequest struct {
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Keep          string                 `protobuf:"bytes,3,opt,name=keep,proto3" json:"keep,omitempty"` // empty: as the medium's schedule says now
 	Off           bool                   `protobuf:"varint,4,opt,name=off,proto3" json:"off,omitempty"`
+	Together      []string               `protobuf:"bytes,230,rep,name=together,proto3" json:"together,omitempty"` // scheduled media to copy now, as of one instant
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11739,6 +11756,531 @@ func (x *SetRemoteScheduleRequest) GetOff() bool {
 	return false
 }
 
+func (x *SetRemoteScheduleRequest) GetTogether() []string {
+	if x != nil {
+		return x.Together
+	}
+	return nil
+}
+
+// RemoteRule has media copied to a store on a schedule, all as of one instant.
+type RemoteRule struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Remote        string                 `protobuf:"bytes,2,opt,name=remote,proto3" json:"remote,omitempty"`
+	Paths         []string               `protobuf:"bytes,3,rep,name=paths,proto3" json:"paths,omitempty"` // of media and directories; empty: all media
+	Keep          string                 `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`   // the schedule and the retention
+	Paused        bool                   `protobuf:"varint,5,opt,name=paused,proto3" json:"paused,omitempty"`
+	Interval      *durationpb.Duration   `protobuf:"bytes,6,opt,name=interval,proto3" json:"interval,omitempty"`
+	Media         int32                  `protobuf:"varint,7,opt,name=media,proto3" json:"media,omitempty"` // that it copies now
+	Last          *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=last,proto3" json:"last,omitempty"`    // when it last began to copy them
+	Error         string                 `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`  // what went wrong then
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoteRule) Reset() {
+	*x = RemoteRule{}
+	mi := &file_atoll_proto_msgTypes[180]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoteRule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoteRule) ProtoMessage() {}
+
+func (x *RemoteRule) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[180]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoteRule.ProtoReflect.Descriptor instead.
+func (*RemoteRule) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{180}
+}
+
+func (x *RemoteRule) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *RemoteRule) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *RemoteRule) GetPaths() []string {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *RemoteRule) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *RemoteRule) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *RemoteRule) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *RemoteRule) GetMedia() int32 {
+	if x != nil {
+		return x.Media
+	}
+	return 0
+}
+
+func (x *RemoteRule) GetLast() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Last
+	}
+	return nil
+}
+
+func (x *RemoteRule) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+// UnprotectedMedia are those that no active rule, remote schedule or mirror covers.
+type UnprotectedMedia struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Count         int32                  `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	Names         []string               `protobuf:"bytes,2,rep,name=names,proto3" json:"names,omitempty"` // the first 5 in GetStatus, else the first 10,000
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnprotectedMedia) Reset() {
+	*x = UnprotectedMedia{}
+	mi := &file_atoll_proto_msgTypes[181]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnprotectedMedia) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnprotectedMedia) ProtoMessage() {}
+
+func (x *UnprotectedMedia) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[181]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnprotectedMedia.ProtoReflect.Descriptor instead.
+func (*UnprotectedMedia) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{181}
+}
+
+func (x *UnprotectedMedia) GetCount() int32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *UnprotectedMedia) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+type SetRemoteRuleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Remote        string                 `protobuf:"bytes,2,opt,name=remote,proto3" json:"remote,omitempty"`
+	Paths         []string               `protobuf:"bytes,3,rep,name=paths,proto3" json:"paths,omitempty"` // of media and directories, which need not exist
+	All           bool                   `protobuf:"varint,4,opt,name=all,proto3" json:"all,omitempty"`    // instead: all media
+	Keep          string                 `protobuf:"bytes,5,opt,name=keep,proto3" json:"keep,omitempty"`   // such as hourly=24,daily=30
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRemoteRuleRequest) Reset() {
+	*x = SetRemoteRuleRequest{}
+	mi := &file_atoll_proto_msgTypes[182]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRemoteRuleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRemoteRuleRequest) ProtoMessage() {}
+
+func (x *SetRemoteRuleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[182]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRemoteRuleRequest.ProtoReflect.Descriptor instead.
+func (*SetRemoteRuleRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{182}
+}
+
+func (x *SetRemoteRuleRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetRemoteRuleRequest) GetRemote() string {
+	if x != nil {
+		return x.Remote
+	}
+	return ""
+}
+
+func (x *SetRemoteRuleRequest) GetPaths() []string {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+func (x *SetRemoteRuleRequest) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+func (x *SetRemoteRuleRequest) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+type SetRemoteRuleResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rule          *RemoteRule            `protobuf:"bytes,1,opt,name=rule,proto3" json:"rule,omitempty"`
+	Notes         []string               `protobuf:"bytes,2,rep,name=notes,proto3" json:"notes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetRemoteRuleResponse) Reset() {
+	*x = SetRemoteRuleResponse{}
+	mi := &file_atoll_proto_msgTypes[183]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetRemoteRuleResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetRemoteRuleResponse) ProtoMessage() {}
+
+func (x *SetRemoteRuleResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[183]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetRemoteRuleResponse.ProtoReflect.Descriptor instead.
+func (*SetRemoteRuleResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{183}
+}
+
+func (x *SetRemoteRuleResponse) GetRule() *RemoteRule {
+	if x != nil {
+		return x.Rule
+	}
+	return nil
+}
+
+func (x *SetRemoteRuleResponse) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+type UpdateRemoteRuleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Paused        *bool                  `protobuf:"varint,2,opt,name=paused,proto3,oneof" json:"paused,omitempty"`
+	Run           bool                   `protobuf:"varint,3,opt,name=run,proto3" json:"run,omitempty"` // copy as soon as the rule's earlier copies have ended
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateRemoteRuleRequest) Reset() {
+	*x = UpdateRemoteRuleRequest{}
+	mi := &file_atoll_proto_msgTypes[184]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateRemoteRuleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateRemoteRuleRequest) ProtoMessage() {}
+
+func (x *UpdateRemoteRuleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[184]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateRemoteRuleRequest.ProtoReflect.Descriptor instead.
+func (*UpdateRemoteRuleRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{184}
+}
+
+func (x *UpdateRemoteRuleRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UpdateRemoteRuleRequest) GetPaused() bool {
+	if x != nil && x.Paused != nil {
+		return *x.Paused
+	}
+	return false
+}
+
+func (x *UpdateRemoteRuleRequest) GetRun() bool {
+	if x != nil {
+		return x.Run
+	}
+	return false
+}
+
+type RemoveRemoteRuleRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveRemoteRuleRequest) Reset() {
+	*x = RemoveRemoteRuleRequest{}
+	mi := &file_atoll_proto_msgTypes[185]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveRemoteRuleRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveRemoteRuleRequest) ProtoMessage() {}
+
+func (x *RemoveRemoteRuleRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[185]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveRemoteRuleRequest.ProtoReflect.Descriptor instead.
+func (*RemoveRemoteRuleRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{185}
+}
+
+func (x *RemoveRemoteRuleRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type RemoveRemoteRuleResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveRemoteRuleResponse) Reset() {
+	*x = RemoveRemoteRuleResponse{}
+	mi := &file_atoll_proto_msgTypes[186]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveRemoteRuleResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveRemoteRuleResponse) ProtoMessage() {}
+
+func (x *RemoveRemoteRuleResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[186]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveRemoteRuleResponse.ProtoReflect.Descriptor instead.
+func (*RemoveRemoteRuleResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{186}
+}
+
+type ListRemoteRulesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRemoteRulesRequest) Reset() {
+	*x = ListRemoteRulesRequest{}
+	mi := &file_atoll_proto_msgTypes[187]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRemoteRulesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRemoteRulesRequest) ProtoMessage() {}
+
+func (x *ListRemoteRulesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[187]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRemoteRulesRequest.ProtoReflect.Descriptor instead.
+func (*ListRemoteRulesRequest) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{187}
+}
+
+type ListRemoteRulesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rules         []*RemoteRule          `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"`
+	Unprotected   *UnprotectedMedia      `protobuf:"bytes,2,opt,name=unprotected,proto3" json:"unprotected,omitempty"` // absent without a remote
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRemoteRulesResponse) Reset() {
+	*x = ListRemoteRulesResponse{}
+	mi := &file_atoll_proto_msgTypes[188]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRemoteRulesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRemoteRulesResponse) ProtoMessage() {}
+
+func (x *ListRemoteRulesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_atoll_proto_msgTypes[188]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRemoteRulesResponse.ProtoReflect.Descriptor instead.
+func (*ListRemoteRulesResponse) Descriptor() ([]byte, []int) {
+	return file_atoll_proto_rawDescGZIP(), []int{188}
+}
+
+func (x *ListRemoteRulesResponse) GetRules() []*RemoteRule {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+func (x *ListRemoteRulesResponse) GetUnprotected() *UnprotectedMedia {
+	if x != nil {
+		return x.Unprotected
+	}
+	return nil
+}
+
 type ListCopiesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
@@ -11749,7 +12291,7 @@ type ListCopiesRequest struct {
 
 func (x *ListCopiesRequest) Reset() {
 	*x = ListCopiesRequest{}
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11761,7 +12303,7 @@ func (x *ListCopiesRequest) String() string {
 func (*ListCopiesRequest) ProtoMessage() {}
 
 func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[180]
+	mi := &file_atoll_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11774,7 +12316,7 @@ func (x *ListCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{180}
+	return file_atoll_proto_rawDescGZIP(), []int{189}
 }
 
 func (x *ListCopiesRequest) GetRemote() string {
@@ -11801,7 +12343,7 @@ type ListCopiesResponse struct {
 
 func (x *ListCopiesResponse) Reset() {
 	*x = ListCopiesResponse{}
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[190]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11813,7 +12355,7 @@ func (x *ListCopiesResponse) String() string {
 func (*ListCopiesResponse) ProtoMessage() {}
 
 func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[181]
+	mi := &file_atoll_proto_msgTypes[190]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11826,7 +12368,7 @@ func (x *ListCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{181}
+	return file_atoll_proto_rawDescGZIP(), []int{190}
 }
 
 func (x *ListCopiesResponse) GetCopies() []*Copy {
@@ -11855,7 +12397,7 @@ type VerifyRemoteRequest struct {
 
 func (x *VerifyRemoteRequest) Reset() {
 	*x = VerifyRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[191]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11867,7 +12409,7 @@ func (x *VerifyRemoteRequest) String() string {
 func (*VerifyRemoteRequest) ProtoMessage() {}
 
 func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[182]
+	mi := &file_atoll_proto_msgTypes[191]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11880,7 +12422,7 @@ func (x *VerifyRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRemoteRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{182}
+	return file_atoll_proto_rawDescGZIP(), []int{191}
 }
 
 func (x *VerifyRemoteRequest) GetRemote() string {
@@ -11929,7 +12471,7 @@ type RestoreFromRemoteRequest struct {
 
 func (x *RestoreFromRemoteRequest) Reset() {
 	*x = RestoreFromRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[192]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11941,7 +12483,7 @@ func (x *RestoreFromRemoteRequest) String() string {
 func (*RestoreFromRemoteRequest) ProtoMessage() {}
 
 func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[183]
+	mi := &file_atoll_proto_msgTypes[192]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11954,7 +12496,7 @@ func (x *RestoreFromRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreFromRemoteRequest.ProtoReflect.Descriptor instead.
 func (*RestoreFromRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{183}
+	return file_atoll_proto_rawDescGZIP(), []int{192}
 }
 
 func (x *RestoreFromRemoteRequest) GetRemote() string {
@@ -12038,7 +12580,7 @@ type PruneRemoteRequest struct {
 
 func (x *PruneRemoteRequest) Reset() {
 	*x = PruneRemoteRequest{}
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[193]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12050,7 +12592,7 @@ func (x *PruneRemoteRequest) String() string {
 func (*PruneRemoteRequest) ProtoMessage() {}
 
 func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[184]
+	mi := &file_atoll_proto_msgTypes[193]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12063,7 +12605,7 @@ func (x *PruneRemoteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneRemoteRequest.ProtoReflect.Descriptor instead.
 func (*PruneRemoteRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{184}
+	return file_atoll_proto_rawDescGZIP(), []int{193}
 }
 
 func (x *PruneRemoteRequest) GetRemote() string {
@@ -12103,7 +12645,7 @@ type MountRequest struct {
 
 func (x *MountRequest) Reset() {
 	*x = MountRequest{}
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[194]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12115,7 +12657,7 @@ func (x *MountRequest) String() string {
 func (*MountRequest) ProtoMessage() {}
 
 func (x *MountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[185]
+	mi := &file_atoll_proto_msgTypes[194]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12128,7 +12670,7 @@ func (x *MountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountRequest.ProtoReflect.Descriptor instead.
 func (*MountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{185}
+	return file_atoll_proto_rawDescGZIP(), []int{194}
 }
 
 func (x *MountRequest) GetName() string {
@@ -12186,7 +12728,7 @@ type MountInfo struct {
 
 func (x *MountInfo) Reset() {
 	*x = MountInfo{}
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[195]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12198,7 +12740,7 @@ func (x *MountInfo) String() string {
 func (*MountInfo) ProtoMessage() {}
 
 func (x *MountInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[186]
+	mi := &file_atoll_proto_msgTypes[195]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12211,7 +12753,7 @@ func (x *MountInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountInfo.ProtoReflect.Descriptor instead.
 func (*MountInfo) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{186}
+	return file_atoll_proto_rawDescGZIP(), []int{195}
 }
 
 func (x *MountInfo) GetName() string {
@@ -12259,7 +12801,7 @@ type UnmountRequest struct {
 
 func (x *UnmountRequest) Reset() {
 	*x = UnmountRequest{}
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[196]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12271,7 +12813,7 @@ func (x *UnmountRequest) String() string {
 func (*UnmountRequest) ProtoMessage() {}
 
 func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[187]
+	mi := &file_atoll_proto_msgTypes[196]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12284,7 +12826,7 @@ func (x *UnmountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountRequest.ProtoReflect.Descriptor instead.
 func (*UnmountRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{187}
+	return file_atoll_proto_rawDescGZIP(), []int{196}
 }
 
 func (x *UnmountRequest) GetDir() string {
@@ -12309,7 +12851,7 @@ type UnmountResponse struct {
 
 func (x *UnmountResponse) Reset() {
 	*x = UnmountResponse{}
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[197]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12321,7 +12863,7 @@ func (x *UnmountResponse) String() string {
 func (*UnmountResponse) ProtoMessage() {}
 
 func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[188]
+	mi := &file_atoll_proto_msgTypes[197]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12334,7 +12876,7 @@ func (x *UnmountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountResponse.ProtoReflect.Descriptor instead.
 func (*UnmountResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{188}
+	return file_atoll_proto_rawDescGZIP(), []int{197}
 }
 
 type ListMountsRequest struct {
@@ -12345,7 +12887,7 @@ type ListMountsRequest struct {
 
 func (x *ListMountsRequest) Reset() {
 	*x = ListMountsRequest{}
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[198]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12357,7 +12899,7 @@ func (x *ListMountsRequest) String() string {
 func (*ListMountsRequest) ProtoMessage() {}
 
 func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[189]
+	mi := &file_atoll_proto_msgTypes[198]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12370,7 +12912,7 @@ func (x *ListMountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsRequest.ProtoReflect.Descriptor instead.
 func (*ListMountsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{189}
+	return file_atoll_proto_rawDescGZIP(), []int{198}
 }
 
 type ListMountsResponse struct {
@@ -12382,7 +12924,7 @@ type ListMountsResponse struct {
 
 func (x *ListMountsResponse) Reset() {
 	*x = ListMountsResponse{}
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[199]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12394,7 +12936,7 @@ func (x *ListMountsResponse) String() string {
 func (*ListMountsResponse) ProtoMessage() {}
 
 func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[190]
+	mi := &file_atoll_proto_msgTypes[199]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12407,7 +12949,7 @@ func (x *ListMountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMountsResponse.ProtoReflect.Descriptor instead.
 func (*ListMountsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{190}
+	return file_atoll_proto_rawDescGZIP(), []int{199}
 }
 
 func (x *ListMountsResponse) GetMounts() []*MountInfo {
@@ -12426,7 +12968,7 @@ type GetHistoryRequest struct {
 
 func (x *GetHistoryRequest) Reset() {
 	*x = GetHistoryRequest{}
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[200]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12438,7 +12980,7 @@ func (x *GetHistoryRequest) String() string {
 func (*GetHistoryRequest) ProtoMessage() {}
 
 func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[191]
+	mi := &file_atoll_proto_msgTypes[200]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12451,7 +12993,7 @@ func (x *GetHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{191}
+	return file_atoll_proto_rawDescGZIP(), []int{200}
 }
 
 func (x *GetHistoryRequest) GetRange() *durationpb.Duration {
@@ -12473,7 +13015,7 @@ type GetHistoryResponse struct {
 
 func (x *GetHistoryResponse) Reset() {
 	*x = GetHistoryResponse{}
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[201]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12485,7 +13027,7 @@ func (x *GetHistoryResponse) String() string {
 func (*GetHistoryResponse) ProtoMessage() {}
 
 func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[192]
+	mi := &file_atoll_proto_msgTypes[201]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12498,7 +13040,7 @@ func (x *GetHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryResponse.ProtoReflect.Descriptor instead.
 func (*GetHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{192}
+	return file_atoll_proto_rawDescGZIP(), []int{201}
 }
 
 func (x *GetHistoryResponse) GetFrom() *timestamppb.Timestamp {
@@ -12549,7 +13091,7 @@ type HistoryPoint struct {
 
 func (x *HistoryPoint) Reset() {
 	*x = HistoryPoint{}
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[202]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12561,7 +13103,7 @@ func (x *HistoryPoint) String() string {
 func (*HistoryPoint) ProtoMessage() {}
 
 func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[193]
+	mi := &file_atoll_proto_msgTypes[202]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12574,7 +13116,7 @@ func (x *HistoryPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPoint.ProtoReflect.Descriptor instead.
 func (*HistoryPoint) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{193}
+	return file_atoll_proto_rawDescGZIP(), []int{202}
 }
 
 func (x *HistoryPoint) GetTime() *timestamppb.Timestamp {
@@ -12671,7 +13213,7 @@ type HistoryOperations struct {
 
 func (x *HistoryOperations) Reset() {
 	*x = HistoryOperations{}
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[203]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12683,7 +13225,7 @@ func (x *HistoryOperations) String() string {
 func (*HistoryOperations) ProtoMessage() {}
 
 func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[194]
+	mi := &file_atoll_proto_msgTypes[203]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12696,7 +13238,7 @@ func (x *HistoryOperations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryOperations.ProtoReflect.Descriptor instead.
 func (*HistoryOperations) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{194}
+	return file_atoll_proto_rawDescGZIP(), []int{203}
 }
 
 func (x *HistoryOperations) GetCount() int64 {
@@ -12722,7 +13264,7 @@ type GetHistorySamplesRequest struct {
 
 func (x *GetHistorySamplesRequest) Reset() {
 	*x = GetHistorySamplesRequest{}
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[204]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12734,7 +13276,7 @@ func (x *GetHistorySamplesRequest) String() string {
 func (*GetHistorySamplesRequest) ProtoMessage() {}
 
 func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[195]
+	mi := &file_atoll_proto_msgTypes[204]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12747,7 +13289,7 @@ func (x *GetHistorySamplesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesRequest.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{195}
+	return file_atoll_proto_rawDescGZIP(), []int{204}
 }
 
 func (x *GetHistorySamplesRequest) GetFrom() *timestamppb.Timestamp {
@@ -12766,7 +13308,7 @@ type GetHistorySamplesResponse struct {
 
 func (x *GetHistorySamplesResponse) Reset() {
 	*x = GetHistorySamplesResponse{}
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[205]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12778,7 +13320,7 @@ func (x *GetHistorySamplesResponse) String() string {
 func (*GetHistorySamplesResponse) ProtoMessage() {}
 
 func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[196]
+	mi := &file_atoll_proto_msgTypes[205]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12791,7 +13333,7 @@ func (x *GetHistorySamplesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistorySamplesResponse.ProtoReflect.Descriptor instead.
 func (*GetHistorySamplesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{196}
+	return file_atoll_proto_rawDescGZIP(), []int{205}
 }
 
 func (x *GetHistorySamplesResponse) GetSamples() []byte {
@@ -12809,7 +13351,7 @@ type GetCapacityRequest struct {
 
 func (x *GetCapacityRequest) Reset() {
 	*x = GetCapacityRequest{}
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[206]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12821,7 +13363,7 @@ func (x *GetCapacityRequest) String() string {
 func (*GetCapacityRequest) ProtoMessage() {}
 
 func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[197]
+	mi := &file_atoll_proto_msgTypes[206]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12834,7 +13376,7 @@ func (x *GetCapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityRequest.ProtoReflect.Descriptor instead.
 func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{197}
+	return file_atoll_proto_rawDescGZIP(), []int{206}
 }
 
 // Bytes are raw, with all replicas. The five parts add up to the total.
@@ -12854,7 +13396,7 @@ type GetCapacityResponse struct {
 
 func (x *GetCapacityResponse) Reset() {
 	*x = GetCapacityResponse{}
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[207]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12866,7 +13408,7 @@ func (x *GetCapacityResponse) String() string {
 func (*GetCapacityResponse) ProtoMessage() {}
 
 func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[198]
+	mi := &file_atoll_proto_msgTypes[207]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12879,7 +13421,7 @@ func (x *GetCapacityResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCapacityResponse.ProtoReflect.Descriptor instead.
 func (*GetCapacityResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{198}
+	return file_atoll_proto_rawDescGZIP(), []int{207}
 }
 
 func (x *GetCapacityResponse) GetTotalBytes() int64 {
@@ -12947,7 +13489,7 @@ type GetMediumHealthRequest struct {
 
 func (x *GetMediumHealthRequest) Reset() {
 	*x = GetMediumHealthRequest{}
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[208]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12959,7 +13501,7 @@ func (x *GetMediumHealthRequest) String() string {
 func (*GetMediumHealthRequest) ProtoMessage() {}
 
 func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[199]
+	mi := &file_atoll_proto_msgTypes[208]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12972,7 +13514,7 @@ func (x *GetMediumHealthRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthRequest.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{199}
+	return file_atoll_proto_rawDescGZIP(), []int{208}
 }
 
 func (x *GetMediumHealthRequest) GetName() string {
@@ -12998,7 +13540,7 @@ type GetMediumHealthResponse struct {
 
 func (x *GetMediumHealthResponse) Reset() {
 	*x = GetMediumHealthResponse{}
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[209]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13010,7 +13552,7 @@ func (x *GetMediumHealthResponse) String() string {
 func (*GetMediumHealthResponse) ProtoMessage() {}
 
 func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[200]
+	mi := &file_atoll_proto_msgTypes[209]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13023,7 +13565,7 @@ func (x *GetMediumHealthResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMediumHealthResponse.ProtoReflect.Descriptor instead.
 func (*GetMediumHealthResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{200}
+	return file_atoll_proto_rawDescGZIP(), []int{209}
 }
 
 func (x *GetMediumHealthResponse) GetHealth() string {
@@ -13088,7 +13630,7 @@ type ReplicaNode struct {
 
 func (x *ReplicaNode) Reset() {
 	*x = ReplicaNode{}
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[210]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13100,7 +13642,7 @@ func (x *ReplicaNode) String() string {
 func (*ReplicaNode) ProtoMessage() {}
 
 func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[201]
+	mi := &file_atoll_proto_msgTypes[210]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13113,7 +13655,7 @@ func (x *ReplicaNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaNode.ProtoReflect.Descriptor instead.
 func (*ReplicaNode) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{201}
+	return file_atoll_proto_rawDescGZIP(), []int{210}
 }
 
 func (x *ReplicaNode) GetId() uint32 {
@@ -13202,7 +13744,7 @@ type ListClientsRequest struct {
 
 func (x *ListClientsRequest) Reset() {
 	*x = ListClientsRequest{}
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[211]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13214,7 +13756,7 @@ func (x *ListClientsRequest) String() string {
 func (*ListClientsRequest) ProtoMessage() {}
 
 func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[202]
+	mi := &file_atoll_proto_msgTypes[211]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13227,7 +13769,7 @@ func (x *ListClientsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsRequest.ProtoReflect.Descriptor instead.
 func (*ListClientsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{202}
+	return file_atoll_proto_rawDescGZIP(), []int{211}
 }
 
 func (x *ListClientsRequest) GetName() string {
@@ -13248,7 +13790,7 @@ type ListClientsResponse struct {
 
 func (x *ListClientsResponse) Reset() {
 	*x = ListClientsResponse{}
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[212]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13260,7 +13802,7 @@ func (x *ListClientsResponse) String() string {
 func (*ListClientsResponse) ProtoMessage() {}
 
 func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[203]
+	mi := &file_atoll_proto_msgTypes[212]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13273,7 +13815,7 @@ func (x *ListClientsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClientsResponse.ProtoReflect.Descriptor instead.
 func (*ListClientsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{203}
+	return file_atoll_proto_rawDescGZIP(), []int{212}
 }
 
 func (x *ListClientsResponse) GetClients() []*Client {
@@ -13313,7 +13855,7 @@ type Client struct {
 
 func (x *Client) Reset() {
 	*x = Client{}
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[213]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13325,7 +13867,7 @@ func (x *Client) String() string {
 func (*Client) ProtoMessage() {}
 
 func (x *Client) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[204]
+	mi := &file_atoll_proto_msgTypes[213]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13338,7 +13880,7 @@ func (x *Client) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Client.ProtoReflect.Descriptor instead.
 func (*Client) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{204}
+	return file_atoll_proto_rawDescGZIP(), []int{213}
 }
 
 func (x *Client) GetProtocol() string {
@@ -13419,7 +13961,7 @@ type Mirror struct {
 
 func (x *Mirror) Reset() {
 	*x = Mirror{}
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[214]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13431,7 +13973,7 @@ func (x *Mirror) String() string {
 func (*Mirror) ProtoMessage() {}
 
 func (x *Mirror) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[205]
+	mi := &file_atoll_proto_msgTypes[214]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13444,7 +13986,7 @@ func (x *Mirror) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
 func (*Mirror) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{205}
+	return file_atoll_proto_rawDescGZIP(), []int{214}
 }
 
 func (x *Mirror) GetName() string {
@@ -13560,7 +14102,7 @@ type CreateMirrorRequest struct {
 
 func (x *CreateMirrorRequest) Reset() {
 	*x = CreateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[215]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13572,7 +14114,7 @@ func (x *CreateMirrorRequest) String() string {
 func (*CreateMirrorRequest) ProtoMessage() {}
 
 func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[206]
+	mi := &file_atoll_proto_msgTypes[215]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13585,7 +14127,7 @@ func (x *CreateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*CreateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{206}
+	return file_atoll_proto_rawDescGZIP(), []int{215}
 }
 
 func (x *CreateMirrorRequest) GetName() string {
@@ -13646,7 +14188,7 @@ type ListMirrorsRequest struct {
 
 func (x *ListMirrorsRequest) Reset() {
 	*x = ListMirrorsRequest{}
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[216]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13658,7 +14200,7 @@ func (x *ListMirrorsRequest) String() string {
 func (*ListMirrorsRequest) ProtoMessage() {}
 
 func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[207]
+	mi := &file_atoll_proto_msgTypes[216]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13671,7 +14213,7 @@ func (x *ListMirrorsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsRequest.ProtoReflect.Descriptor instead.
 func (*ListMirrorsRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{207}
+	return file_atoll_proto_rawDescGZIP(), []int{216}
 }
 
 func (x *ListMirrorsRequest) GetName() string {
@@ -13690,7 +14232,7 @@ type ListMirrorsResponse struct {
 
 func (x *ListMirrorsResponse) Reset() {
 	*x = ListMirrorsResponse{}
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[217]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13702,7 +14244,7 @@ func (x *ListMirrorsResponse) String() string {
 func (*ListMirrorsResponse) ProtoMessage() {}
 
 func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[208]
+	mi := &file_atoll_proto_msgTypes[217]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13715,7 +14257,7 @@ func (x *ListMirrorsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMirrorsResponse.ProtoReflect.Descriptor instead.
 func (*ListMirrorsResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{208}
+	return file_atoll_proto_rawDescGZIP(), []int{217}
 }
 
 func (x *ListMirrorsResponse) GetMirrors() []*Mirror {
@@ -13735,7 +14277,7 @@ type UpdateMirrorRequest struct {
 
 func (x *UpdateMirrorRequest) Reset() {
 	*x = UpdateMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[218]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13747,7 +14289,7 @@ func (x *UpdateMirrorRequest) String() string {
 func (*UpdateMirrorRequest) ProtoMessage() {}
 
 func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[209]
+	mi := &file_atoll_proto_msgTypes[218]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13760,7 +14302,7 @@ func (x *UpdateMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMirrorRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{209}
+	return file_atoll_proto_rawDescGZIP(), []int{218}
 }
 
 func (x *UpdateMirrorRequest) GetName() string {
@@ -13788,7 +14330,7 @@ type SyncMirrorRequest struct {
 
 func (x *SyncMirrorRequest) Reset() {
 	*x = SyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[219]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13800,7 +14342,7 @@ func (x *SyncMirrorRequest) String() string {
 func (*SyncMirrorRequest) ProtoMessage() {}
 
 func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[210]
+	mi := &file_atoll_proto_msgTypes[219]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13813,7 +14355,7 @@ func (x *SyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*SyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{210}
+	return file_atoll_proto_rawDescGZIP(), []int{219}
 }
 
 func (x *SyncMirrorRequest) GetName() string {
@@ -13847,7 +14389,7 @@ type PromoteMirrorRequest struct {
 
 func (x *PromoteMirrorRequest) Reset() {
 	*x = PromoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[220]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13859,7 +14401,7 @@ func (x *PromoteMirrorRequest) String() string {
 func (*PromoteMirrorRequest) ProtoMessage() {}
 
 func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[211]
+	mi := &file_atoll_proto_msgTypes[220]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13872,7 +14414,7 @@ func (x *PromoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{211}
+	return file_atoll_proto_rawDescGZIP(), []int{220}
 }
 
 func (x *PromoteMirrorRequest) GetName() string {
@@ -13898,7 +14440,7 @@ type DemoteMirrorRequest struct {
 
 func (x *DemoteMirrorRequest) Reset() {
 	*x = DemoteMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[221]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13910,7 +14452,7 @@ func (x *DemoteMirrorRequest) String() string {
 func (*DemoteMirrorRequest) ProtoMessage() {}
 
 func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[212]
+	mi := &file_atoll_proto_msgTypes[221]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13923,7 +14465,7 @@ func (x *DemoteMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteMirrorRequest.ProtoReflect.Descriptor instead.
 func (*DemoteMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{212}
+	return file_atoll_proto_rawDescGZIP(), []int{221}
 }
 
 func (x *DemoteMirrorRequest) GetName() string {
@@ -13942,7 +14484,7 @@ type ResyncMirrorRequest struct {
 
 func (x *ResyncMirrorRequest) Reset() {
 	*x = ResyncMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[222]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13954,7 +14496,7 @@ func (x *ResyncMirrorRequest) String() string {
 func (*ResyncMirrorRequest) ProtoMessage() {}
 
 func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[213]
+	mi := &file_atoll_proto_msgTypes[222]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13967,7 +14509,7 @@ func (x *ResyncMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{213}
+	return file_atoll_proto_rawDescGZIP(), []int{222}
 }
 
 func (x *ResyncMirrorRequest) GetName() string {
@@ -13987,7 +14529,7 @@ type ResyncMirrorResponse struct {
 
 func (x *ResyncMirrorResponse) Reset() {
 	*x = ResyncMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[223]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13999,7 +14541,7 @@ func (x *ResyncMirrorResponse) String() string {
 func (*ResyncMirrorResponse) ProtoMessage() {}
 
 func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[214]
+	mi := &file_atoll_proto_msgTypes[223]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14012,7 +14554,7 @@ func (x *ResyncMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ResyncMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{214}
+	return file_atoll_proto_rawDescGZIP(), []int{223}
 }
 
 func (x *ResyncMirrorResponse) GetMirror() *Mirror {
@@ -14039,7 +14581,7 @@ type RemoveMirrorRequest struct {
 
 func (x *RemoveMirrorRequest) Reset() {
 	*x = RemoveMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[224]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14051,7 +14593,7 @@ func (x *RemoveMirrorRequest) String() string {
 func (*RemoveMirrorRequest) ProtoMessage() {}
 
 func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[215]
+	mi := &file_atoll_proto_msgTypes[224]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14064,7 +14606,7 @@ func (x *RemoveMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{215}
+	return file_atoll_proto_rawDescGZIP(), []int{224}
 }
 
 func (x *RemoveMirrorRequest) GetName() string {
@@ -14090,7 +14632,7 @@ type RemoveMirrorResponse struct {
 
 func (x *RemoveMirrorResponse) Reset() {
 	*x = RemoveMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[225]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14102,7 +14644,7 @@ func (x *RemoveMirrorResponse) String() string {
 func (*RemoveMirrorResponse) ProtoMessage() {}
 
 func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[216]
+	mi := &file_atoll_proto_msgTypes[225]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14115,7 +14657,7 @@ func (x *RemoveMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMirrorResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{216}
+	return file_atoll_proto_rawDescGZIP(), []int{225}
 }
 
 func (x *RemoveMirrorResponse) GetPeerRemoved() bool {
@@ -14137,7 +14679,7 @@ type ShareMirrorRequest struct {
 
 func (x *ShareMirrorRequest) Reset() {
 	*x = ShareMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[226]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14149,7 +14691,7 @@ func (x *ShareMirrorRequest) String() string {
 func (*ShareMirrorRequest) ProtoMessage() {}
 
 func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[217]
+	mi := &file_atoll_proto_msgTypes[226]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14162,7 +14704,7 @@ func (x *ShareMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ShareMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{217}
+	return file_atoll_proto_rawDescGZIP(), []int{226}
 }
 
 func (x *ShareMirrorRequest) GetName() string {
@@ -14203,7 +14745,7 @@ type ShareMirrorResponse struct {
 
 func (x *ShareMirrorResponse) Reset() {
 	*x = ShareMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[227]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14215,7 +14757,7 @@ func (x *ShareMirrorResponse) String() string {
 func (*ShareMirrorResponse) ProtoMessage() {}
 
 func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[218]
+	mi := &file_atoll_proto_msgTypes[227]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14228,7 +14770,7 @@ func (x *ShareMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ShareMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{218}
+	return file_atoll_proto_rawDescGZIP(), []int{227}
 }
 
 func (x *ShareMirrorResponse) GetId() string {
@@ -14260,7 +14802,7 @@ type MirrorMedium struct {
 
 func (x *MirrorMedium) Reset() {
 	*x = MirrorMedium{}
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[228]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14272,7 +14814,7 @@ func (x *MirrorMedium) String() string {
 func (*MirrorMedium) ProtoMessage() {}
 
 func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[219]
+	mi := &file_atoll_proto_msgTypes[228]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14285,7 +14827,7 @@ func (x *MirrorMedium) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorMedium.ProtoReflect.Descriptor instead.
 func (*MirrorMedium) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{219}
+	return file_atoll_proto_rawDescGZIP(), []int{228}
 }
 
 func (x *MirrorMedium) GetLayout() *MirrorLayout {
@@ -14351,7 +14893,7 @@ type MirrorLayout struct {
 
 func (x *MirrorLayout) Reset() {
 	*x = MirrorLayout{}
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[229]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14363,7 +14905,7 @@ func (x *MirrorLayout) String() string {
 func (*MirrorLayout) ProtoMessage() {}
 
 func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[220]
+	mi := &file_atoll_proto_msgTypes[229]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14376,7 +14918,7 @@ func (x *MirrorLayout) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorLayout.ProtoReflect.Descriptor instead.
 func (*MirrorLayout) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{220}
+	return file_atoll_proto_rawDescGZIP(), []int{229}
 }
 
 func (x *MirrorLayout) GetKind() string {
@@ -14428,7 +14970,7 @@ type ExchangeMirrorRequest struct {
 
 func (x *ExchangeMirrorRequest) Reset() {
 	*x = ExchangeMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[230]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14440,7 +14982,7 @@ func (x *ExchangeMirrorRequest) String() string {
 func (*ExchangeMirrorRequest) ProtoMessage() {}
 
 func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[221]
+	mi := &file_atoll_proto_msgTypes[230]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14453,7 +14995,7 @@ func (x *ExchangeMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{221}
+	return file_atoll_proto_rawDescGZIP(), []int{230}
 }
 
 func (x *ExchangeMirrorRequest) GetName() string {
@@ -14511,7 +15053,7 @@ type ExchangeMirrorResponse struct {
 
 func (x *ExchangeMirrorResponse) Reset() {
 	*x = ExchangeMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[231]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14523,7 +15065,7 @@ func (x *ExchangeMirrorResponse) String() string {
 func (*ExchangeMirrorResponse) ProtoMessage() {}
 
 func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[222]
+	mi := &file_atoll_proto_msgTypes[231]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14536,7 +15078,7 @@ func (x *ExchangeMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeMirrorResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{222}
+	return file_atoll_proto_rawDescGZIP(), []int{231}
 }
 
 func (x *ExchangeMirrorResponse) GetRole() string {
@@ -14588,7 +15130,7 @@ type GetMirrorPagesRequest struct {
 
 func (x *GetMirrorPagesRequest) Reset() {
 	*x = GetMirrorPagesRequest{}
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[232]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14600,7 +15142,7 @@ func (x *GetMirrorPagesRequest) String() string {
 func (*GetMirrorPagesRequest) ProtoMessage() {}
 
 func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[223]
+	mi := &file_atoll_proto_msgTypes[232]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14613,7 +15155,7 @@ func (x *GetMirrorPagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesRequest.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{223}
+	return file_atoll_proto_rawDescGZIP(), []int{232}
 }
 
 func (x *GetMirrorPagesRequest) GetName() string {
@@ -14671,7 +15213,7 @@ type GetMirrorPagesResponse struct {
 
 func (x *GetMirrorPagesResponse) Reset() {
 	*x = GetMirrorPagesResponse{}
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[233]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14683,7 +15225,7 @@ func (x *GetMirrorPagesResponse) String() string {
 func (*GetMirrorPagesResponse) ProtoMessage() {}
 
 func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[224]
+	mi := &file_atoll_proto_msgTypes[233]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14696,7 +15238,7 @@ func (x *GetMirrorPagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMirrorPagesResponse.ProtoReflect.Descriptor instead.
 func (*GetMirrorPagesResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{224}
+	return file_atoll_proto_rawDescGZIP(), []int{233}
 }
 
 func (x *GetMirrorPagesResponse) GetLayout() *MirrorLayout {
@@ -14741,7 +15283,7 @@ type StepMirrorRequest struct {
 
 func (x *StepMirrorRequest) Reset() {
 	*x = StepMirrorRequest{}
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[234]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14753,7 +15295,7 @@ func (x *StepMirrorRequest) String() string {
 func (*StepMirrorRequest) ProtoMessage() {}
 
 func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[225]
+	mi := &file_atoll_proto_msgTypes[234]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14766,7 +15308,7 @@ func (x *StepMirrorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorRequest.ProtoReflect.Descriptor instead.
 func (*StepMirrorRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{225}
+	return file_atoll_proto_rawDescGZIP(), []int{234}
 }
 
 func (x *StepMirrorRequest) GetName() string {
@@ -14820,7 +15362,7 @@ type StepMirrorResponse struct {
 
 func (x *StepMirrorResponse) Reset() {
 	*x = StepMirrorResponse{}
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[235]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14832,7 +15374,7 @@ func (x *StepMirrorResponse) String() string {
 func (*StepMirrorResponse) ProtoMessage() {}
 
 func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[226]
+	mi := &file_atoll_proto_msgTypes[235]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14845,7 +15387,7 @@ func (x *StepMirrorResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepMirrorResponse.ProtoReflect.Descriptor instead.
 func (*StepMirrorResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{226}
+	return file_atoll_proto_rawDescGZIP(), []int{235}
 }
 
 func (x *StepMirrorResponse) GetVersions() []*MirrorVersion {
@@ -14866,7 +15408,7 @@ type MirrorVersion struct {
 
 func (x *MirrorVersion) Reset() {
 	*x = MirrorVersion{}
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[236]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14878,7 +15420,7 @@ func (x *MirrorVersion) String() string {
 func (*MirrorVersion) ProtoMessage() {}
 
 func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[227]
+	mi := &file_atoll_proto_msgTypes[236]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14891,7 +15433,7 @@ func (x *MirrorVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MirrorVersion.ProtoReflect.Descriptor instead.
 func (*MirrorVersion) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{227}
+	return file_atoll_proto_rawDescGZIP(), []int{236}
 }
 
 func (x *MirrorVersion) GetSnapshot() string {
@@ -14929,7 +15471,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[237]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14941,7 +15483,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[228]
+	mi := &file_atoll_proto_msgTypes[237]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14954,7 +15496,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{228}
+	return file_atoll_proto_rawDescGZIP(), []int{237}
 }
 
 func (x *ListKeysRequest) GetName() string {
@@ -15012,7 +15554,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[238]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15024,7 +15566,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[229]
+	mi := &file_atoll_proto_msgTypes[238]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15037,7 +15579,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{229}
+	return file_atoll_proto_rawDescGZIP(), []int{238}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -15074,7 +15616,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[239]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15086,7 +15628,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[230]
+	mi := &file_atoll_proto_msgTypes[239]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15099,7 +15641,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{230}
+	return file_atoll_proto_rawDescGZIP(), []int{239}
 }
 
 func (x *Key) GetKey() []byte {
@@ -15150,7 +15692,7 @@ type GetKeyRequest struct {
 
 func (x *GetKeyRequest) Reset() {
 	*x = GetKeyRequest{}
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[240]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15162,7 +15704,7 @@ func (x *GetKeyRequest) String() string {
 func (*GetKeyRequest) ProtoMessage() {}
 
 func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[231]
+	mi := &file_atoll_proto_msgTypes[240]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15175,7 +15717,7 @@ func (x *GetKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{231}
+	return file_atoll_proto_rawDescGZIP(), []int{240}
 }
 
 func (x *GetKeyRequest) GetName() string {
@@ -15225,7 +15767,7 @@ type GetKeyResponse struct {
 
 func (x *GetKeyResponse) Reset() {
 	*x = GetKeyResponse{}
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[241]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15237,7 +15779,7 @@ func (x *GetKeyResponse) String() string {
 func (*GetKeyResponse) ProtoMessage() {}
 
 func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[232]
+	mi := &file_atoll_proto_msgTypes[241]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15250,7 +15792,7 @@ func (x *GetKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyResponse.ProtoReflect.Descriptor instead.
 func (*GetKeyResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{232}
+	return file_atoll_proto_rawDescGZIP(), []int{241}
 }
 
 func (x *GetKeyResponse) GetKey() *Key {
@@ -15297,7 +15839,7 @@ type KeyElement struct {
 
 func (x *KeyElement) Reset() {
 	*x = KeyElement{}
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[242]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15309,7 +15851,7 @@ func (x *KeyElement) String() string {
 func (*KeyElement) ProtoMessage() {}
 
 func (x *KeyElement) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[233]
+	mi := &file_atoll_proto_msgTypes[242]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15322,7 +15864,7 @@ func (x *KeyElement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyElement.ProtoReflect.Descriptor instead.
 func (*KeyElement) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{233}
+	return file_atoll_proto_rawDescGZIP(), []int{242}
 }
 
 func (x *KeyElement) GetName() []byte {
@@ -15385,7 +15927,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[243]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15397,7 +15939,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[234]
+	mi := &file_atoll_proto_msgTypes[243]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15410,7 +15952,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{234}
+	return file_atoll_proto_rawDescGZIP(), []int{243}
 }
 
 func (x *InjectRequest) GetNode() uint32 {
@@ -15443,7 +15985,7 @@ type InjectResponse struct {
 
 func (x *InjectResponse) Reset() {
 	*x = InjectResponse{}
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[244]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15455,7 +15997,7 @@ func (x *InjectResponse) String() string {
 func (*InjectResponse) ProtoMessage() {}
 
 func (x *InjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[235]
+	mi := &file_atoll_proto_msgTypes[244]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15468,7 +16010,7 @@ func (x *InjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectResponse.ProtoReflect.Descriptor instead.
 func (*InjectResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{235}
+	return file_atoll_proto_rawDescGZIP(), []int{244}
 }
 
 func (x *InjectResponse) GetMessage() string {
@@ -15486,7 +16028,7 @@ type AddNodeRequest struct {
 
 func (x *AddNodeRequest) Reset() {
 	*x = AddNodeRequest{}
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[245]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15498,7 +16040,7 @@ func (x *AddNodeRequest) String() string {
 func (*AddNodeRequest) ProtoMessage() {}
 
 func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[236]
+	mi := &file_atoll_proto_msgTypes[245]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15511,7 +16053,7 @@ func (x *AddNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeRequest.ProtoReflect.Descriptor instead.
 func (*AddNodeRequest) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{236}
+	return file_atoll_proto_rawDescGZIP(), []int{245}
 }
 
 type AddNodeResponse struct {
@@ -15524,7 +16066,7 @@ type AddNodeResponse struct {
 
 func (x *AddNodeResponse) Reset() {
 	*x = AddNodeResponse{}
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[246]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15536,7 +16078,7 @@ func (x *AddNodeResponse) String() string {
 func (*AddNodeResponse) ProtoMessage() {}
 
 func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_atoll_proto_msgTypes[237]
+	mi := &file_atoll_proto_msgTypes[246]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15549,7 +16091,7 @@ func (x *AddNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddNodeResponse.ProtoReflect.Descriptor instead.
 func (*AddNodeResponse) Descriptor() ([]byte, []int) {
-	return file_atoll_proto_rawDescGZIP(), []int{237}
+	return file_atoll_proto_rawDescGZIP(), []int{246}
 }
 
 func (x *AddNodeResponse) GetNode() uint32 {
@@ -15606,7 +16148,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\vErrorDetail\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
 	"\x04hint\x18\x02 \x01(\tR\x04hint\"\x12\n" +
-	"\x10GetStatusRequest\"\xa2\t\n" +
+	"\x10GetStatusRequest\"\xe1\t\n" +
 	"\x11GetStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x12\n" +
@@ -15645,7 +16187,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"encryption\x18\xa0\x01 \x01(\v2\x14.atoll.v1.EncryptionR\n" +
 	"encryption\x121\n" +
-	"\aremotes\x18x \x03(\v2\x17.atoll.v1.RemoteSummaryR\aremotes\"w\n" +
+	"\aremotes\x18x \x03(\v2\x17.atoll.v1.RemoteSummaryR\aremotes\x12=\n" +
+	"\vunprotected\x18\xe6\x01 \x01(\v2\x1a.atoll.v1.UnprotectedMediaR\vunprotected\"w\n" +
 	"\aProblem\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x16\n" +
@@ -16456,7 +16999,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04rate\x18\t \x01(\x03R\x04rate\x12\x1b\n" +
 	"\tread_only\x18\n" +
 	" \x01(\bR\breadOnly\x124\n" +
-	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\"\xfe\x02\n" +
+	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\"\x93\x03\n" +
 	"\tCopyState\x12\x16\n" +
 	"\x06medium\x18\x01 \x01(\tR\x06medium\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -16470,7 +17013,8 @@ const file_atoll_proto_rawDesc = "" +
 	"\x06failed\x18\n" +
 	" \x01(\bR\x06failed\x12\x14\n" +
 	"\x05error\x18\v \x01(\tR\x05error\x12\x18\n" +
-	"\atrashed\x18\f \x01(\bR\atrashed\"\x80\x01\n" +
+	"\atrashed\x18\f \x01(\bR\atrashed\x12\x13\n" +
+	"\x04rule\x18\xe6\x01 \x01(\tR\x04rule\"\x80\x01\n" +
 	"\rRemoteSummary\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05media\x18\x02 \x01(\x05R\x05media\x12\x18\n" +
@@ -16542,12 +17086,48 @@ const file_atoll_proto_rawDesc = "" +
 	"\x13CopyToRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x14\n" +
 	"\x05media\x18\x02 \x03(\tR\x05media\x12\x12\n" +
-	"\x04rate\x18\x03 \x01(\x03R\x04rate\"l\n" +
+	"\x04rate\x18\x03 \x01(\x03R\x04rate\"\x89\x01\n" +
 	"\x18SetRemoteScheduleRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04keep\x18\x03 \x01(\tR\x04keep\x12\x10\n" +
-	"\x03off\x18\x04 \x01(\bR\x03off\"?\n" +
+	"\x03off\x18\x04 \x01(\bR\x03off\x12\x1b\n" +
+	"\btogether\x18\xe6\x01 \x03(\tR\btogether\"\x8d\x02\n" +
+	"\n" +
+	"RemoteRule\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
+	"\x05paths\x18\x03 \x03(\tR\x05paths\x12\x12\n" +
+	"\x04keep\x18\x04 \x01(\tR\x04keep\x12\x16\n" +
+	"\x06paused\x18\x05 \x01(\bR\x06paused\x125\n" +
+	"\binterval\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x14\n" +
+	"\x05media\x18\a \x01(\x05R\x05media\x12.\n" +
+	"\x04last\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x04last\x12\x14\n" +
+	"\x05error\x18\t \x01(\tR\x05error\">\n" +
+	"\x10UnprotectedMedia\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x05R\x05count\x12\x14\n" +
+	"\x05names\x18\x02 \x03(\tR\x05names\"~\n" +
+	"\x14SetRemoteRuleRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06remote\x18\x02 \x01(\tR\x06remote\x12\x14\n" +
+	"\x05paths\x18\x03 \x03(\tR\x05paths\x12\x10\n" +
+	"\x03all\x18\x04 \x01(\bR\x03all\x12\x12\n" +
+	"\x04keep\x18\x05 \x01(\tR\x04keep\"W\n" +
+	"\x15SetRemoteRuleResponse\x12(\n" +
+	"\x04rule\x18\x01 \x01(\v2\x14.atoll.v1.RemoteRuleR\x04rule\x12\x14\n" +
+	"\x05notes\x18\x02 \x03(\tR\x05notes\"g\n" +
+	"\x17UpdateRemoteRuleRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
+	"\x06paused\x18\x02 \x01(\bH\x00R\x06paused\x88\x01\x01\x12\x10\n" +
+	"\x03run\x18\x03 \x01(\bR\x03runB\t\n" +
+	"\a_paused\"-\n" +
+	"\x17RemoveRemoteRuleRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x1a\n" +
+	"\x18RemoveRemoteRuleResponse\"\x18\n" +
+	"\x16ListRemoteRulesRequest\"\x83\x01\n" +
+	"\x17ListRemoteRulesResponse\x12*\n" +
+	"\x05rules\x18\x01 \x03(\v2\x14.atoll.v1.RemoteRuleR\x05rules\x12<\n" +
+	"\vunprotected\x18\x02 \x01(\v2\x1a.atoll.v1.UnprotectedMediaR\vunprotected\"?\n" +
 	"\x11ListCopiesRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"V\n" +
@@ -16950,7 +17530,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\tListTasks\x12\x1a.atoll.v1.ListTasksRequest\x1a\x1b.atoll.v1.ListTasksResponse\x123\n" +
 	"\aGetTask\x12\x18.atoll.v1.GetTaskRequest\x1a\x0e.atoll.v1.Task\x129\n" +
 	"\n" +
-	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xab\x06\n" +
+	"CancelTask\x12\x1b.atoll.v1.CancelTaskRequest\x1a\x0e.atoll.v1.Task2\xfd\b\n" +
 	"\rRemoteService\x129\n" +
 	"\tAddRemote\x12\x1a.atoll.v1.AddRemoteRequest\x1a\x10.atoll.v1.Remote\x12J\n" +
 	"\vCheckRemote\x12\x1c.atoll.v1.CheckRemoteRequest\x1a\x1d.atoll.v1.CheckRemoteResponse\x12J\n" +
@@ -16958,7 +17538,11 @@ const file_atoll_proto_rawDesc = "" +
 	"\rSetRemoteRate\x12\x1e.atoll.v1.SetRemoteRateRequest\x1a\x10.atoll.v1.Remote\x12M\n" +
 	"\fRemoveRemote\x12\x1d.atoll.v1.RemoveRemoteRequest\x1a\x1e.atoll.v1.RemoveRemoteResponse\x12D\n" +
 	"\fCopyToRemote\x12\x1d.atoll.v1.CopyToRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12L\n" +
-	"\x11SetRemoteSchedule\x12\".atoll.v1.SetRemoteScheduleRequest\x1a\x13.atoll.v1.CopyState\x12G\n" +
+	"\x11SetRemoteSchedule\x12\".atoll.v1.SetRemoteScheduleRequest\x1a\x13.atoll.v1.CopyState\x12P\n" +
+	"\rSetRemoteRule\x12\x1e.atoll.v1.SetRemoteRuleRequest\x1a\x1f.atoll.v1.SetRemoteRuleResponse\x12K\n" +
+	"\x10UpdateRemoteRule\x12!.atoll.v1.UpdateRemoteRuleRequest\x1a\x14.atoll.v1.RemoteRule\x12Y\n" +
+	"\x10RemoveRemoteRule\x12!.atoll.v1.RemoveRemoteRuleRequest\x1a\".atoll.v1.RemoveRemoteRuleResponse\x12V\n" +
+	"\x0fListRemoteRules\x12 .atoll.v1.ListRemoteRulesRequest\x1a!.atoll.v1.ListRemoteRulesResponse\x12G\n" +
 	"\n" +
 	"ListCopies\x12\x1b.atoll.v1.ListCopiesRequest\x1a\x1c.atoll.v1.ListCopiesResponse\x12D\n" +
 	"\fVerifyRemote\x12\x1d.atoll.v1.VerifyRemoteRequest\x1a\x15.atoll.v1.RemoteTasks\x12N\n" +
@@ -17015,7 +17599,7 @@ func file_atoll_proto_rawDescGZIP() []byte {
 	return file_atoll_proto_rawDescData
 }
 
-var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 247)
+var file_atoll_proto_msgTypes = make([]protoimpl.MessageInfo, 256)
 var file_atoll_proto_goTypes = []any{
 	(*Encryption)(nil),                // 0: atoll.v1.Encryption
 	(*GetEncryptionRequest)(nil),      // 1: atoll.v1.GetEncryptionRequest
@@ -17197,468 +17781,491 @@ var file_atoll_proto_goTypes = []any{
 	(*RemoveRemoteResponse)(nil),      // 177: atoll.v1.RemoveRemoteResponse
 	(*CopyToRemoteRequest)(nil),       // 178: atoll.v1.CopyToRemoteRequest
 	(*SetRemoteScheduleRequest)(nil),  // 179: atoll.v1.SetRemoteScheduleRequest
-	(*ListCopiesRequest)(nil),         // 180: atoll.v1.ListCopiesRequest
-	(*ListCopiesResponse)(nil),        // 181: atoll.v1.ListCopiesResponse
-	(*VerifyRemoteRequest)(nil),       // 182: atoll.v1.VerifyRemoteRequest
-	(*RestoreFromRemoteRequest)(nil),  // 183: atoll.v1.RestoreFromRemoteRequest
-	(*PruneRemoteRequest)(nil),        // 184: atoll.v1.PruneRemoteRequest
-	(*MountRequest)(nil),              // 185: atoll.v1.MountRequest
-	(*MountInfo)(nil),                 // 186: atoll.v1.MountInfo
-	(*UnmountRequest)(nil),            // 187: atoll.v1.UnmountRequest
-	(*UnmountResponse)(nil),           // 188: atoll.v1.UnmountResponse
-	(*ListMountsRequest)(nil),         // 189: atoll.v1.ListMountsRequest
-	(*ListMountsResponse)(nil),        // 190: atoll.v1.ListMountsResponse
-	(*GetHistoryRequest)(nil),         // 191: atoll.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),        // 192: atoll.v1.GetHistoryResponse
-	(*HistoryPoint)(nil),              // 193: atoll.v1.HistoryPoint
-	(*HistoryOperations)(nil),         // 194: atoll.v1.HistoryOperations
-	(*GetHistorySamplesRequest)(nil),  // 195: atoll.v1.GetHistorySamplesRequest
-	(*GetHistorySamplesResponse)(nil), // 196: atoll.v1.GetHistorySamplesResponse
-	(*GetCapacityRequest)(nil),        // 197: atoll.v1.GetCapacityRequest
-	(*GetCapacityResponse)(nil),       // 198: atoll.v1.GetCapacityResponse
-	(*GetMediumHealthRequest)(nil),    // 199: atoll.v1.GetMediumHealthRequest
-	(*GetMediumHealthResponse)(nil),   // 200: atoll.v1.GetMediumHealthResponse
-	(*ReplicaNode)(nil),               // 201: atoll.v1.ReplicaNode
-	(*ListClientsRequest)(nil),        // 202: atoll.v1.ListClientsRequest
-	(*ListClientsResponse)(nil),       // 203: atoll.v1.ListClientsResponse
-	(*Client)(nil),                    // 204: atoll.v1.Client
-	(*Mirror)(nil),                    // 205: atoll.v1.Mirror
-	(*CreateMirrorRequest)(nil),       // 206: atoll.v1.CreateMirrorRequest
-	(*ListMirrorsRequest)(nil),        // 207: atoll.v1.ListMirrorsRequest
-	(*ListMirrorsResponse)(nil),       // 208: atoll.v1.ListMirrorsResponse
-	(*UpdateMirrorRequest)(nil),       // 209: atoll.v1.UpdateMirrorRequest
-	(*SyncMirrorRequest)(nil),         // 210: atoll.v1.SyncMirrorRequest
-	(*PromoteMirrorRequest)(nil),      // 211: atoll.v1.PromoteMirrorRequest
-	(*DemoteMirrorRequest)(nil),       // 212: atoll.v1.DemoteMirrorRequest
-	(*ResyncMirrorRequest)(nil),       // 213: atoll.v1.ResyncMirrorRequest
-	(*ResyncMirrorResponse)(nil),      // 214: atoll.v1.ResyncMirrorResponse
-	(*RemoveMirrorRequest)(nil),       // 215: atoll.v1.RemoveMirrorRequest
-	(*RemoveMirrorResponse)(nil),      // 216: atoll.v1.RemoveMirrorResponse
-	(*ShareMirrorRequest)(nil),        // 217: atoll.v1.ShareMirrorRequest
-	(*ShareMirrorResponse)(nil),       // 218: atoll.v1.ShareMirrorResponse
-	(*MirrorMedium)(nil),              // 219: atoll.v1.MirrorMedium
-	(*MirrorLayout)(nil),              // 220: atoll.v1.MirrorLayout
-	(*ExchangeMirrorRequest)(nil),     // 221: atoll.v1.ExchangeMirrorRequest
-	(*ExchangeMirrorResponse)(nil),    // 222: atoll.v1.ExchangeMirrorResponse
-	(*GetMirrorPagesRequest)(nil),     // 223: atoll.v1.GetMirrorPagesRequest
-	(*GetMirrorPagesResponse)(nil),    // 224: atoll.v1.GetMirrorPagesResponse
-	(*StepMirrorRequest)(nil),         // 225: atoll.v1.StepMirrorRequest
-	(*StepMirrorResponse)(nil),        // 226: atoll.v1.StepMirrorResponse
-	(*MirrorVersion)(nil),             // 227: atoll.v1.MirrorVersion
-	(*ListKeysRequest)(nil),           // 228: atoll.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),          // 229: atoll.v1.ListKeysResponse
-	(*Key)(nil),                       // 230: atoll.v1.Key
-	(*GetKeyRequest)(nil),             // 231: atoll.v1.GetKeyRequest
-	(*GetKeyResponse)(nil),            // 232: atoll.v1.GetKeyResponse
-	(*KeyElement)(nil),                // 233: atoll.v1.KeyElement
-	(*InjectRequest)(nil),             // 234: atoll.v1.InjectRequest
-	(*InjectResponse)(nil),            // 235: atoll.v1.InjectResponse
-	(*AddNodeRequest)(nil),            // 236: atoll.v1.AddNodeRequest
-	(*AddNodeResponse)(nil),           // 237: atoll.v1.AddNodeResponse
-	nil,                               // 238: atoll.v1.Volume.PropertiesEntry
-	nil,                               // 239: atoll.v1.CreateVolumeRequest.PropertiesEntry
-	nil,                               // 240: atoll.v1.Version.PropertiesEntry
-	nil,                               // 241: atoll.v1.CreateVersionRequest.PropertiesEntry
-	nil,                               // 242: atoll.v1.CloneVersionRequest.PropertiesEntry
-	nil,                               // 243: atoll.v1.CommitImportRequest.PropertiesEntry
-	nil,                               // 244: atoll.v1.Entry.PropertiesEntry
-	nil,                               // 245: atoll.v1.SetPropertiesRequest.PropertiesEntry
-	nil,                               // 246: atoll.v1.MirrorMedium.PropertiesEntry
-	(*timestamppb.Timestamp)(nil),     // 247: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 248: google.protobuf.Duration
+	(*RemoteRule)(nil),                // 180: atoll.v1.RemoteRule
+	(*UnprotectedMedia)(nil),          // 181: atoll.v1.UnprotectedMedia
+	(*SetRemoteRuleRequest)(nil),      // 182: atoll.v1.SetRemoteRuleRequest
+	(*SetRemoteRuleResponse)(nil),     // 183: atoll.v1.SetRemoteRuleResponse
+	(*UpdateRemoteRuleRequest)(nil),   // 184: atoll.v1.UpdateRemoteRuleRequest
+	(*RemoveRemoteRuleRequest)(nil),   // 185: atoll.v1.RemoveRemoteRuleRequest
+	(*RemoveRemoteRuleResponse)(nil),  // 186: atoll.v1.RemoveRemoteRuleResponse
+	(*ListRemoteRulesRequest)(nil),    // 187: atoll.v1.ListRemoteRulesRequest
+	(*ListRemoteRulesResponse)(nil),   // 188: atoll.v1.ListRemoteRulesResponse
+	(*ListCopiesRequest)(nil),         // 189: atoll.v1.ListCopiesRequest
+	(*ListCopiesResponse)(nil),        // 190: atoll.v1.ListCopiesResponse
+	(*VerifyRemoteRequest)(nil),       // 191: atoll.v1.VerifyRemoteRequest
+	(*RestoreFromRemoteRequest)(nil),  // 192: atoll.v1.RestoreFromRemoteRequest
+	(*PruneRemoteRequest)(nil),        // 193: atoll.v1.PruneRemoteRequest
+	(*MountRequest)(nil),              // 194: atoll.v1.MountRequest
+	(*MountInfo)(nil),                 // 195: atoll.v1.MountInfo
+	(*UnmountRequest)(nil),            // 196: atoll.v1.UnmountRequest
+	(*UnmountResponse)(nil),           // 197: atoll.v1.UnmountResponse
+	(*ListMountsRequest)(nil),         // 198: atoll.v1.ListMountsRequest
+	(*ListMountsResponse)(nil),        // 199: atoll.v1.ListMountsResponse
+	(*GetHistoryRequest)(nil),         // 200: atoll.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),        // 201: atoll.v1.GetHistoryResponse
+	(*HistoryPoint)(nil),              // 202: atoll.v1.HistoryPoint
+	(*HistoryOperations)(nil),         // 203: atoll.v1.HistoryOperations
+	(*GetHistorySamplesRequest)(nil),  // 204: atoll.v1.GetHistorySamplesRequest
+	(*GetHistorySamplesResponse)(nil), // 205: atoll.v1.GetHistorySamplesResponse
+	(*GetCapacityRequest)(nil),        // 206: atoll.v1.GetCapacityRequest
+	(*GetCapacityResponse)(nil),       // 207: atoll.v1.GetCapacityResponse
+	(*GetMediumHealthRequest)(nil),    // 208: atoll.v1.GetMediumHealthRequest
+	(*GetMediumHealthResponse)(nil),   // 209: atoll.v1.GetMediumHealthResponse
+	(*ReplicaNode)(nil),               // 210: atoll.v1.ReplicaNode
+	(*ListClientsRequest)(nil),        // 211: atoll.v1.ListClientsRequest
+	(*ListClientsResponse)(nil),       // 212: atoll.v1.ListClientsResponse
+	(*Client)(nil),                    // 213: atoll.v1.Client
+	(*Mirror)(nil),                    // 214: atoll.v1.Mirror
+	(*CreateMirrorRequest)(nil),       // 215: atoll.v1.CreateMirrorRequest
+	(*ListMirrorsRequest)(nil),        // 216: atoll.v1.ListMirrorsRequest
+	(*ListMirrorsResponse)(nil),       // 217: atoll.v1.ListMirrorsResponse
+	(*UpdateMirrorRequest)(nil),       // 218: atoll.v1.UpdateMirrorRequest
+	(*SyncMirrorRequest)(nil),         // 219: atoll.v1.SyncMirrorRequest
+	(*PromoteMirrorRequest)(nil),      // 220: atoll.v1.PromoteMirrorRequest
+	(*DemoteMirrorRequest)(nil),       // 221: atoll.v1.DemoteMirrorRequest
+	(*ResyncMirrorRequest)(nil),       // 222: atoll.v1.ResyncMirrorRequest
+	(*ResyncMirrorResponse)(nil),      // 223: atoll.v1.ResyncMirrorResponse
+	(*RemoveMirrorRequest)(nil),       // 224: atoll.v1.RemoveMirrorRequest
+	(*RemoveMirrorResponse)(nil),      // 225: atoll.v1.RemoveMirrorResponse
+	(*ShareMirrorRequest)(nil),        // 226: atoll.v1.ShareMirrorRequest
+	(*ShareMirrorResponse)(nil),       // 227: atoll.v1.ShareMirrorResponse
+	(*MirrorMedium)(nil),              // 228: atoll.v1.MirrorMedium
+	(*MirrorLayout)(nil),              // 229: atoll.v1.MirrorLayout
+	(*ExchangeMirrorRequest)(nil),     // 230: atoll.v1.ExchangeMirrorRequest
+	(*ExchangeMirrorResponse)(nil),    // 231: atoll.v1.ExchangeMirrorResponse
+	(*GetMirrorPagesRequest)(nil),     // 232: atoll.v1.GetMirrorPagesRequest
+	(*GetMirrorPagesResponse)(nil),    // 233: atoll.v1.GetMirrorPagesResponse
+	(*StepMirrorRequest)(nil),         // 234: atoll.v1.StepMirrorRequest
+	(*StepMirrorResponse)(nil),        // 235: atoll.v1.StepMirrorResponse
+	(*MirrorVersion)(nil),             // 236: atoll.v1.MirrorVersion
+	(*ListKeysRequest)(nil),           // 237: atoll.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),          // 238: atoll.v1.ListKeysResponse
+	(*Key)(nil),                       // 239: atoll.v1.Key
+	(*GetKeyRequest)(nil),             // 240: atoll.v1.GetKeyRequest
+	(*GetKeyResponse)(nil),            // 241: atoll.v1.GetKeyResponse
+	(*KeyElement)(nil),                // 242: atoll.v1.KeyElement
+	(*InjectRequest)(nil),             // 243: atoll.v1.InjectRequest
+	(*InjectResponse)(nil),            // 244: atoll.v1.InjectResponse
+	(*AddNodeRequest)(nil),            // 245: atoll.v1.AddNodeRequest
+	(*AddNodeResponse)(nil),           // 246: atoll.v1.AddNodeResponse
+	nil,                               // 247: atoll.v1.Volume.PropertiesEntry
+	nil,                               // 248: atoll.v1.CreateVolumeRequest.PropertiesEntry
+	nil,                               // 249: atoll.v1.Version.PropertiesEntry
+	nil,                               // 250: atoll.v1.CreateVersionRequest.PropertiesEntry
+	nil,                               // 251: atoll.v1.CloneVersionRequest.PropertiesEntry
+	nil,                               // 252: atoll.v1.CommitImportRequest.PropertiesEntry
+	nil,                               // 253: atoll.v1.Entry.PropertiesEntry
+	nil,                               // 254: atoll.v1.SetPropertiesRequest.PropertiesEntry
+	nil,                               // 255: atoll.v1.MirrorMedium.PropertiesEntry
+	(*timestamppb.Timestamp)(nil),     // 256: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 257: google.protobuf.Duration
 }
 var file_atoll_proto_depIdxs = []int32{
 	0,   // 0: atoll.v1.GetEncryptionResponse.encryption:type_name -> atoll.v1.Encryption
 	3,   // 1: atoll.v1.GetEncryptionResponse.plaintext:type_name -> atoll.v1.PlaintextMedium
 	16,  // 2: atoll.v1.GetStatusResponse.processes:type_name -> atoll.v1.Process
-	247, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
+	256, // 3: atoll.v1.GetStatusResponse.now:type_name -> google.protobuf.Timestamp
 	13,  // 4: atoll.v1.GetStatusResponse.repair:type_name -> atoll.v1.Repair
 	14,  // 5: atoll.v1.GetStatusResponse.scrub:type_name -> atoll.v1.Scrub
 	15,  // 6: atoll.v1.GetStatusResponse.kept:type_name -> atoll.v1.KeptMedium
 	12,  // 7: atoll.v1.GetStatusResponse.problems:type_name -> atoll.v1.Problem
 	0,   // 8: atoll.v1.GetStatusResponse.encryption:type_name -> atoll.v1.Encryption
 	165, // 9: atoll.v1.GetStatusResponse.remotes:type_name -> atoll.v1.RemoteSummary
-	248, // 10: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
-	247, // 11: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
-	247, // 12: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
-	19,  // 13: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
-	248, // 14: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
-	247, // 15: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
-	20,  // 16: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
-	25,  // 17: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
-	248, // 18: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
-	30,  // 19: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
-	248, // 20: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
-	247, // 21: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
-	37,  // 22: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
-	52,  // 23: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
-	48,  // 24: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
-	247, // 25: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
-	247, // 26: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
-	248, // 27: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
-	247, // 28: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
-	247, // 29: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
-	56,  // 30: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
-	247, // 31: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
-	247, // 32: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
-	247, // 33: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
-	247, // 34: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
-	247, // 35: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
-	65,  // 36: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
-	67,  // 37: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
-	66,  // 38: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
-	248, // 39: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
-	248, // 40: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
-	247, // 41: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
-	238, // 42: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
-	136, // 43: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
-	247, // 44: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
-	69,  // 45: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
-	164, // 46: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
-	247, // 47: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
-	69,  // 48: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	69,  // 49: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
-	239, // 50: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
-	136, // 51: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
-	68,  // 52: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
-	68,  // 53: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
-	247, // 54: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
-	247, // 55: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
-	240, // 56: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
-	241, // 57: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
-	94,  // 58: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
-	95,  // 59: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
-	94,  // 60: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
-	94,  // 61: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
-	94,  // 62: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
-	94,  // 63: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
-	242, // 64: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
-	112, // 65: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
-	116, // 66: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
-	115, // 67: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
-	243, // 68: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
-	247, // 69: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
-	244, // 70: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
-	126, // 71: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
-	245, // 72: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
-	137, // 73: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
-	137, // 74: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
-	137, // 75: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
-	137, // 76: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
-	137, // 77: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
-	137, // 78: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
-	136, // 79: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
-	247, // 80: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
-	247, // 81: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
-	247, // 82: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
-	247, // 83: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
-	141, // 84: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
-	247, // 85: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
-	247, // 86: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
-	148, // 87: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
-	248, // 88: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
-	247, // 89: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
-	247, // 90: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
-	247, // 91: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
-	167, // 92: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
-	158, // 93: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
-	247, // 94: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
-	247, // 95: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
-	247, // 96: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
-	248, // 97: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
-	164, // 98: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
-	247, // 99: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
-	247, // 100: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
-	9,   // 101: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
-	158, // 102: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
-	169, // 103: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
-	247, // 104: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
-	163, // 105: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
-	163, // 106: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
-	163, // 107: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
-	165, // 108: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
-	164, // 109: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
-	166, // 110: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
-	247, // 111: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	186, // 112: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	248, // 113: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	247, // 114: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	247, // 115: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	248, // 116: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	193, // 117: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	247, // 118: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	194, // 119: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	194, // 120: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	194, // 121: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	194, // 122: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	194, // 123: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	247, // 124: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	12,  // 125: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	201, // 126: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	204, // 127: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	247, // 128: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	248, // 129: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	247, // 130: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	248, // 131: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	205, // 132: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	248, // 133: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	205, // 134: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	248, // 135: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	219, // 136: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	220, // 137: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	246, // 138: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	248, // 139: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	247, // 140: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	220, // 141: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	116, // 142: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	227, // 143: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	247, // 144: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	230, // 145: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	247, // 146: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	230, // 147: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	233, // 148: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	247, // 149: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	233, // 150: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	248, // 151: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 152: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 153: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 154: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 155: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 156: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 157: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 158: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 159: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 160: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 161: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 162: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 163: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 164: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 165: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 166: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 167: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 168: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 169: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 170: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 171: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 172: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 173: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 174: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 175: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	80,  // 176: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	84,  // 177: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	88,  // 178: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	85,  // 179: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	89,  // 180: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	90,  // 181: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	92,  // 182: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	81,  // 183: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	82,  // 184: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	83,  // 185: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 186: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 187: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	74,  // 188: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	76,  // 189: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	78,  // 190: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	95,  // 191: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	97,  // 192: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	99,  // 193: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	100, // 194: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	102, // 195: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	103, // 196: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	105, // 197: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	106, // 198: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	108, // 199: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	109, // 200: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	110, // 201: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	113, // 202: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	117, // 203: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	119, // 204: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	121, // 205: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	122, // 206: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	124, // 207: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	127, // 208: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	128, // 209: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	130, // 210: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	132, // 211: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	133, // 212: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	134, // 213: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	135, // 214: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	140, // 215: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	138, // 216: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	142, // 217: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	143, // 218: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	145, // 219: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	146, // 220: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	149, // 221: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	150, // 222: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	152, // 223: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	156, // 224: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	153, // 225: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	154, // 226: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	159, // 227: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	161, // 228: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	162, // 229: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	170, // 230: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	171, // 231: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	173, // 232: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	175, // 233: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	176, // 234: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	178, // 235: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	179, // 236: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	180, // 237: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	182, // 238: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	183, // 239: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	184, // 240: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	185, // 241: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	187, // 242: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	189, // 243: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	206, // 244: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	207, // 245: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	209, // 246: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	210, // 247: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	211, // 248: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	212, // 249: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	213, // 250: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	215, // 251: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	217, // 252: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	221, // 253: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	223, // 254: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	225, // 255: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	191, // 256: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	195, // 257: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	197, // 258: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	199, // 259: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	202, // 260: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	228, // 261: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	231, // 262: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 263: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 264: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 265: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 266: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	234, // 267: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	236, // 268: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 269: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 270: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 271: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 272: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 273: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 274: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 275: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 276: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 277: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 278: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 279: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 280: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 281: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 282: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 283: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 284: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 285: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 286: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 287: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 288: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 289: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 290: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 291: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 292: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 293: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	87,  // 294: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 295: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	86,  // 296: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 297: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	91,  // 298: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	93,  // 299: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 300: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 301: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 302: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 303: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 304: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	75,  // 305: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	77,  // 306: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	79,  // 307: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	96,  // 308: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	98,  // 309: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	96,  // 310: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	101, // 311: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	94,  // 312: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	104, // 313: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	94,  // 314: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	107, // 315: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 316: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	158, // 317: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	111, // 318: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	114, // 319: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	118, // 320: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	120, // 321: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	94,  // 322: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	123, // 323: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	125, // 324: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	126, // 325: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	129, // 326: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	131, // 327: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	126, // 328: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	126, // 329: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	126, // 330: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	126, // 331: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	136, // 332: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	139, // 333: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	141, // 334: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	144, // 335: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	126, // 336: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	147, // 337: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	148, // 338: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	151, // 339: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	148, // 340: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	157, // 341: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	148, // 342: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	155, // 343: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	160, // 344: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	158, // 345: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	158, // 346: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	163, // 347: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	172, // 348: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	174, // 349: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	163, // 350: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	177, // 351: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	168, // 352: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	164, // 353: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	181, // 354: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	168, // 355: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 356: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 357: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	186, // 358: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	188, // 359: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	190, // 360: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	205, // 361: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	208, // 362: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	205, // 363: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	205, // 364: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	205, // 365: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	205, // 366: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	214, // 367: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	216, // 368: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	218, // 369: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	222, // 370: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	224, // 371: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	226, // 372: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	192, // 373: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	196, // 374: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	198, // 375: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	200, // 376: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	203, // 377: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	229, // 378: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	232, // 379: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 380: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 381: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 382: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	158, // 383: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	235, // 384: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	237, // 385: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	269, // [269:386] is the sub-list for method output_type
-	152, // [152:269] is the sub-list for method input_type
-	152, // [152:152] is the sub-list for extension type_name
-	152, // [152:152] is the sub-list for extension extendee
-	0,   // [0:152] is the sub-list for field type_name
+	181, // 10: atoll.v1.GetStatusResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	257, // 11: atoll.v1.Repair.left:type_name -> google.protobuf.Duration
+	256, // 12: atoll.v1.Scrub.oldest:type_name -> google.protobuf.Timestamp
+	256, // 13: atoll.v1.Process.started:type_name -> google.protobuf.Timestamp
+	19,  // 14: atoll.v1.ListNodesResponse.nodes:type_name -> atoll.v1.Node
+	257, // 15: atoll.v1.Node.append_p99:type_name -> google.protobuf.Duration
+	256, // 16: atoll.v1.Node.down_since:type_name -> google.protobuf.Timestamp
+	20,  // 17: atoll.v1.Node.incoming:type_name -> atoll.v1.NodeMove
+	25,  // 18: atoll.v1.GetConfigResponse.settings:type_name -> atoll.v1.Setting
+	257, // 19: atoll.v1.ParseQuantityResponse.duration:type_name -> google.protobuf.Duration
+	30,  // 20: atoll.v1.DiagnoseResponse.findings:type_name -> atoll.v1.Finding
+	257, // 21: atoll.v1.CreateTokenRequest.ttl:type_name -> google.protobuf.Duration
+	256, // 22: atoll.v1.CreateTokenResponse.expires:type_name -> google.protobuf.Timestamp
+	37,  // 23: atoll.v1.ListControllersResponse.controllers:type_name -> atoll.v1.Controller
+	52,  // 24: atoll.v1.ListCertificatesResponse.certificates:type_name -> atoll.v1.Certificate
+	48,  // 25: atoll.v1.ListCertificatesResponse.authorities:type_name -> atoll.v1.Authority
+	256, // 26: atoll.v1.Authority.expires:type_name -> google.protobuf.Timestamp
+	256, // 27: atoll.v1.Authority.from:type_name -> google.protobuf.Timestamp
+	257, // 28: atoll.v1.ReplaceAuthorityRequest.after:type_name -> google.protobuf.Duration
+	256, // 29: atoll.v1.Certificate.expires:type_name -> google.protobuf.Timestamp
+	256, // 30: atoll.v1.Certificate.revoked:type_name -> google.protobuf.Timestamp
+	56,  // 31: atoll.v1.ListTokensResponse.tokens:type_name -> atoll.v1.Token
+	256, // 32: atoll.v1.Token.created:type_name -> google.protobuf.Timestamp
+	256, // 33: atoll.v1.Token.expires:type_name -> google.protobuf.Timestamp
+	256, // 34: atoll.v1.Event.time:type_name -> google.protobuf.Timestamp
+	256, // 35: atoll.v1.ListEventsRequest.since:type_name -> google.protobuf.Timestamp
+	256, // 36: atoll.v1.GetLoadResponse.time:type_name -> google.protobuf.Timestamp
+	65,  // 37: atoll.v1.GetLoadResponse.media:type_name -> atoll.v1.MediumLoad
+	67,  // 38: atoll.v1.GetLoadResponse.nodes:type_name -> atoll.v1.NodeLoad
+	66,  // 39: atoll.v1.MediumLoad.operations:type_name -> atoll.v1.OperationLoad
+	257, // 40: atoll.v1.OperationLoad.took:type_name -> google.protobuf.Duration
+	257, // 41: atoll.v1.NodeLoad.append_p99:type_name -> google.protobuf.Duration
+	256, // 42: atoll.v1.Volume.created:type_name -> google.protobuf.Timestamp
+	247, // 43: atoll.v1.Volume.properties:type_name -> atoll.v1.Volume.PropertiesEntry
+	136, // 44: atoll.v1.Volume.limits:type_name -> atoll.v1.Limits
+	256, // 45: atoll.v1.Volume.expires:type_name -> google.protobuf.Timestamp
+	69,  // 46: atoll.v1.Volume.attachments:type_name -> atoll.v1.Attachment
+	164, // 47: atoll.v1.Volume.remote_copies:type_name -> atoll.v1.CopyState
+	256, // 48: atoll.v1.Attachment.created:type_name -> google.protobuf.Timestamp
+	69,  // 49: atoll.v1.AttachVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	69,  // 50: atoll.v1.FenceVolumeResponse.fenced:type_name -> atoll.v1.Attachment
+	248, // 51: atoll.v1.CreateVolumeRequest.properties:type_name -> atoll.v1.CreateVolumeRequest.PropertiesEntry
+	136, // 52: atoll.v1.CreateVolumeRequest.limits:type_name -> atoll.v1.Limits
+	68,  // 53: atoll.v1.CountMediaResponse.volumes:type_name -> atoll.v1.Volume
+	68,  // 54: atoll.v1.ListVolumesResponse.volumes:type_name -> atoll.v1.Volume
+	256, // 55: atoll.v1.DeleteVolumeResponse.expires:type_name -> google.protobuf.Timestamp
+	256, // 56: atoll.v1.Version.time:type_name -> google.protobuf.Timestamp
+	249, // 57: atoll.v1.Version.properties:type_name -> atoll.v1.Version.PropertiesEntry
+	250, // 58: atoll.v1.CreateVersionRequest.properties:type_name -> atoll.v1.CreateVersionRequest.PropertiesEntry
+	94,  // 59: atoll.v1.CreateVersionResponse.versions:type_name -> atoll.v1.Version
+	95,  // 60: atoll.v1.HoldGroupRequest.request:type_name -> atoll.v1.CreateVersionRequest
+	94,  // 61: atoll.v1.ListVersionsResponse.versions:type_name -> atoll.v1.Version
+	94,  // 62: atoll.v1.DeleteVersionResponse.version:type_name -> atoll.v1.Version
+	94,  // 63: atoll.v1.RestoreVersionResponse.version:type_name -> atoll.v1.Version
+	94,  // 64: atoll.v1.RestoreVersionResponse.saved:type_name -> atoll.v1.Version
+	251, // 65: atoll.v1.CloneVersionRequest.properties:type_name -> atoll.v1.CloneVersionRequest.PropertiesEntry
+	112, // 66: atoll.v1.ListChildrenResponse.children:type_name -> atoll.v1.Child
+	116, // 67: atoll.v1.DiffResponse.extents:type_name -> atoll.v1.Extent
+	115, // 68: atoll.v1.DiffResponse.keys:type_name -> atoll.v1.KeyChange
+	252, // 69: atoll.v1.CommitImportRequest.properties:type_name -> atoll.v1.CommitImportRequest.PropertiesEntry
+	256, // 70: atoll.v1.Entry.created:type_name -> google.protobuf.Timestamp
+	253, // 71: atoll.v1.Entry.properties:type_name -> atoll.v1.Entry.PropertiesEntry
+	126, // 72: atoll.v1.ListDirectoryResponse.entries:type_name -> atoll.v1.Entry
+	254, // 73: atoll.v1.SetPropertiesRequest.properties:type_name -> atoll.v1.SetPropertiesRequest.PropertiesEntry
+	137, // 74: atoll.v1.Limits.iops:type_name -> atoll.v1.Limit
+	137, // 75: atoll.v1.Limits.read_iops:type_name -> atoll.v1.Limit
+	137, // 76: atoll.v1.Limits.write_iops:type_name -> atoll.v1.Limit
+	137, // 77: atoll.v1.Limits.bytes:type_name -> atoll.v1.Limit
+	137, // 78: atoll.v1.Limits.read_bytes:type_name -> atoll.v1.Limit
+	137, // 79: atoll.v1.Limits.write_bytes:type_name -> atoll.v1.Limit
+	136, // 80: atoll.v1.SetLimitsRequest.limits:type_name -> atoll.v1.Limits
+	256, // 81: atoll.v1.TrashEntry.removed:type_name -> google.protobuf.Timestamp
+	256, // 82: atoll.v1.TrashEntry.expires:type_name -> google.protobuf.Timestamp
+	256, // 83: atoll.v1.TrashEntry.created:type_name -> google.protobuf.Timestamp
+	256, // 84: atoll.v1.MoveToTrashRequest.expires:type_name -> google.protobuf.Timestamp
+	141, // 85: atoll.v1.ListTrashResponse.entries:type_name -> atoll.v1.TrashEntry
+	256, // 86: atoll.v1.PurgeTrashRequest.expired_before:type_name -> google.protobuf.Timestamp
+	256, // 87: atoll.v1.User.created:type_name -> google.protobuf.Timestamp
+	148, // 88: atoll.v1.ListUsersResponse.users:type_name -> atoll.v1.User
+	257, // 89: atoll.v1.CertifyUserRequest.life:type_name -> google.protobuf.Duration
+	256, // 90: atoll.v1.CertifyUserResponse.expires:type_name -> google.protobuf.Timestamp
+	256, // 91: atoll.v1.Task.started:type_name -> google.protobuf.Timestamp
+	256, // 92: atoll.v1.Task.ended:type_name -> google.protobuf.Timestamp
+	167, // 93: atoll.v1.Task.remote:type_name -> atoll.v1.RemoteWork
+	158, // 94: atoll.v1.ListTasksResponse.tasks:type_name -> atoll.v1.Task
+	256, // 95: atoll.v1.Remote.created:type_name -> google.protobuf.Timestamp
+	256, // 96: atoll.v1.CopyState.time:type_name -> google.protobuf.Timestamp
+	256, // 97: atoll.v1.CopyState.finished:type_name -> google.protobuf.Timestamp
+	257, // 98: atoll.v1.CopyState.interval:type_name -> google.protobuf.Duration
+	164, // 99: atoll.v1.RemoteSummary.oldest:type_name -> atoll.v1.CopyState
+	256, // 100: atoll.v1.Copy.time:type_name -> google.protobuf.Timestamp
+	256, // 101: atoll.v1.Copy.finished:type_name -> google.protobuf.Timestamp
+	9,   // 102: atoll.v1.RemoteWork.failure:type_name -> atoll.v1.ErrorDetail
+	158, // 103: atoll.v1.RemoteTasks.tasks:type_name -> atoll.v1.Task
+	169, // 104: atoll.v1.RemoteTasks.cluster:type_name -> atoll.v1.RestoredCluster
+	256, // 105: atoll.v1.RestoredCluster.time:type_name -> google.protobuf.Timestamp
+	163, // 106: atoll.v1.AddRemoteRequest.remote:type_name -> atoll.v1.Remote
+	163, // 107: atoll.v1.CheckRemoteRequest.remote:type_name -> atoll.v1.Remote
+	163, // 108: atoll.v1.ListRemotesResponse.remotes:type_name -> atoll.v1.Remote
+	165, // 109: atoll.v1.ListRemotesResponse.summaries:type_name -> atoll.v1.RemoteSummary
+	164, // 110: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
+	257, // 111: atoll.v1.RemoteRule.interval:type_name -> google.protobuf.Duration
+	256, // 112: atoll.v1.RemoteRule.last:type_name -> google.protobuf.Timestamp
+	180, // 113: atoll.v1.SetRemoteRuleResponse.rule:type_name -> atoll.v1.RemoteRule
+	180, // 114: atoll.v1.ListRemoteRulesResponse.rules:type_name -> atoll.v1.RemoteRule
+	181, // 115: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
+	166, // 116: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
+	256, // 117: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
+	195, // 118: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	257, // 119: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	256, // 120: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	256, // 121: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	257, // 122: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	202, // 123: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	256, // 124: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	203, // 125: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	203, // 126: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	203, // 127: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	203, // 128: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	203, // 129: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	256, // 130: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	12,  // 131: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	210, // 132: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	213, // 133: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	256, // 134: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	257, // 135: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	256, // 136: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	257, // 137: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	214, // 138: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	257, // 139: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	214, // 140: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	257, // 141: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	228, // 142: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	229, // 143: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	255, // 144: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	257, // 145: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	256, // 146: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	229, // 147: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 148: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	236, // 149: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	256, // 150: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	239, // 151: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	256, // 152: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	239, // 153: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	242, // 154: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	256, // 155: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	242, // 156: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	257, // 157: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 158: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 159: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 160: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 161: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 162: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 163: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 164: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 165: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 166: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 167: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 168: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 169: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 170: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 171: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 172: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 173: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 174: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 175: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 176: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 177: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 178: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 179: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 180: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 181: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 182: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 183: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 184: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 185: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 186: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 187: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 188: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 189: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 190: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 191: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 192: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 193: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 194: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 195: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 196: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 197: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 198: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 199: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 200: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 201: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 202: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 203: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 204: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 205: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 206: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 207: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 208: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 209: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 210: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 211: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 212: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 213: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 214: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 215: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 216: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 217: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 218: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 219: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 220: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 221: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 222: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 223: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 224: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 225: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 226: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 227: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 228: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 229: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 230: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 231: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 232: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 233: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 234: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 235: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	170, // 236: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	171, // 237: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	173, // 238: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	175, // 239: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	176, // 240: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	178, // 241: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	179, // 242: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	182, // 243: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	184, // 244: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	185, // 245: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	187, // 246: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	189, // 247: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	191, // 248: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	192, // 249: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	193, // 250: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	194, // 251: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	196, // 252: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	198, // 253: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	215, // 254: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	216, // 255: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	218, // 256: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	219, // 257: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	220, // 258: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	221, // 259: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	222, // 260: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	224, // 261: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	226, // 262: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	230, // 263: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	232, // 264: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	234, // 265: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	200, // 266: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	204, // 267: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	206, // 268: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	208, // 269: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	211, // 270: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	237, // 271: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	240, // 272: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 273: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 274: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 275: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 276: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	243, // 277: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	245, // 278: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 279: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 280: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 281: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 282: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 283: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 284: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 285: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 286: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 287: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 288: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 289: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 290: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 291: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 292: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 293: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 294: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 295: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 296: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 297: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 298: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 299: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 300: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 301: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 302: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 303: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 304: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 305: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 306: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 307: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 308: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 309: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 310: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 311: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 312: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 313: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 314: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 315: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 316: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 317: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 318: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 319: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 320: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 321: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 322: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 323: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 324: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 325: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 326: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 327: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 328: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 329: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 330: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 331: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 332: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 333: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 334: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 335: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 336: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 337: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 338: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 339: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 340: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 341: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 342: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 343: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 344: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 345: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 346: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 347: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 348: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 349: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 350: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 351: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 352: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 353: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 354: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 355: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 356: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 357: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	172, // 358: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	174, // 359: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 360: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	177, // 361: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 362: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 363: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	183, // 364: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	180, // 365: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	186, // 366: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	188, // 367: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	190, // 368: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 369: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 370: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 371: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	195, // 372: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	197, // 373: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	199, // 374: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	214, // 375: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	217, // 376: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	214, // 377: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	214, // 378: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	214, // 379: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	214, // 380: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	223, // 381: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	225, // 382: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	227, // 383: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	231, // 384: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	233, // 385: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	235, // 386: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	201, // 387: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	205, // 388: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	207, // 389: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	209, // 390: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	212, // 391: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	238, // 392: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	241, // 393: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 394: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 395: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 396: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 397: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	244, // 398: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	246, // 399: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	279, // [279:400] is the sub-list for method output_type
+	158, // [158:279] is the sub-list for method input_type
+	158, // [158:158] is the sub-list for extension type_name
+	158, // [158:158] is the sub-list for extension extendee
+	0,   // [0:158] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
@@ -17671,14 +18278,15 @@ func file_atoll_proto_init() {
 	file_atoll_proto_msgTypes[102].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[126].OneofWrappers = []any{}
 	file_atoll_proto_msgTypes[152].OneofWrappers = []any{}
-	file_atoll_proto_msgTypes[200].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[184].OneofWrappers = []any{}
+	file_atoll_proto_msgTypes[209].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_atoll_proto_rawDesc), len(file_atoll_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   247,
+			NumMessages:   256,
 			NumExtensions: 0,
 			NumServices:   14,
 		},
