@@ -268,6 +268,9 @@ func (s *Service) tallyOne(ctx context.Context, o *mediaset.Handle, rec catalog.
 		}
 	}
 	a.name, a.own, a.user, a.users, a.until = rec.Name, settings.Of(rec).Quota, rec.Owner, h.quota, time.Time{}
+	if rec.RestoredFrom != "" && settings.Incomplete.Of(rec) != "" {
+		a.users = 0 // A restore must succeed although its owner was over quota, or had clones that shared data.
+	}
 	if err := a.count(ctx); err != nil && !errors.Is(err, atoll.ErrNoSpace) {
 		return err
 	}
