@@ -182,12 +182,12 @@ func TestReleasedData(t *testing.T) {
 			if i > 0 { // "make test" builds only the first release.
 				tiertest.Extended(t)
 			}
-			testReleasedData(t, programOf(t, commit), i == 0)
+			testReleasedData(t, programOf(t, commit))
 		})
 	}
 }
 
-func testReleasedData(t *testing.T, released string, lowerLevel bool) {
+func testReleasedData(t *testing.T, released string) {
 	port := strconv.Itoa(freePorts(t, 1))
 	s := &stored{
 		server: newServer(t, "--redis", "127.0.0.1:"+port, "--disk-limit", "1G"), redisPort: port,
@@ -216,17 +216,15 @@ func testReleasedData(t *testing.T, released string, lowerLevel bool) {
 
 	eventually(t, "the format level rises", func() bool { return s.redis("HSETEX timed EXAT 9999999999 FIELDS 1 f v") == "1" })
 	s.replies["HEXPIRETIME timed FIELDS 1 f"] = "9999999999"
+	s.atoll("remote", "add", "vault", tempDir(t), "--unencrypted")
+	eventually(t, "the format level allows rules", func() bool {
+		return s.try("remote", "rule", "set", "later", "vault", "later", "--keep", "daily=1").code == 0
+	})
 
 	s.program = released // The released commands run against the current server.
 	s.change(3)
 	s.kill()
-	if lowerLevel {
-		s.refusesFormatLevel()
-	} else {
-		s.start()
-		s.verify("after going back to the release")
-		s.kill()
-	}
+	s.refusesFormatLevel()
 	s.program = atollPath
 	s.start()
 	s.verify("after the released program's attempt")
