@@ -85,16 +85,16 @@ type far struct {
 	writing sync.WaitGroup // for request, which may outlast a call of ask
 
 	request  []byte
-	starts   []int        // where each command begins in request; each leads to a reply
-	ids      []int        // under which each is counted
+	starts   []int           // where each command begins in request; each leads to a reply
+	ids      []int           // under which each is counted
 	failures []remoteFailure // that ask has met
-	skip     int          // of the replies, those at the beginning that nobody wants
-	answered int          // commands whose replies were passed on while those of others are still to come
-	multi    *multi       // the transaction with which request begins, up to EXEC; nil if with none
-	watched  bool         // keys were watched for it there
-	mixed    bool         // it has commands that run here (remoteexec.go), and none follows it in request
-	unsafe   int          // the commands up to here include the last that must not run twice
-	scripts  []*script    // whose text is in request
+	skip     int             // of the replies, those at the beginning that nobody wants
+	answered int             // commands whose replies were passed on while those of others are still to come
+	multi    *multi          // the transaction with which request begins, up to EXEC; nil if with none
+	watched  bool            // keys were watched for it there
+	mixed    bool            // it has commands that run here (remoteexec.go), and none follows it in request
+	unsafe   int             // the commands up to here include the last that must not run twice
+	scripts  []*script       // whose text is in request
 	mute     bool
 	reads    bool // it has commands whose replies the client may cache
 	blocking bool // it is one command, which may wait for other clients
