@@ -10,16 +10,19 @@ want=(iproute2 nftables nbdkit libnbd-bin python3-libnbd nbd-client fio qemu-uti
 [ -z "${ATOLL_LONG:-}" ] || want+=(radosgw restic)
 
 # from_conda installs a version of a program that Debian lacks, into the user's cache.
+# A third argument names its package, if that has another name.
 from_conda() {
   local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/atoll/tools/$1
   [ ! -x "$prefix/bin/$1" ] || return 0
   command -v micromamba >/dev/null &&
-    timeout 300 micromamba create -q -y -p "$prefix" --override-channels -c conda-forge "$1=$2" >/dev/null
+    timeout 300 micromamba create -q -y -p "$prefix" --override-channels -c conda-forge "${3:-$1}=$2" >/dev/null
 }
 
 # Copies are tested against a real S3 server. Garage starts in a second; without micromamba,
 # Ceph's gateway takes its place.
 [ $# -gt 0 ] || command -v garage >/dev/null || from_conda garage 2 || want+=(radosgw)
+# Garage has neither versioning nor Object Lock.
+[ $# -gt 0 ] || command -v minio >/dev/null || from_conda minio 2025 minio-server || want+=(radosgw)
 if [ -n "${ATOLL_LONG:-}" ] || [ "${ATOLL_TIER:-}" = extended ]; then
   want+=(rclone)
   from_conda redis-server 7.4 || echo "cannot install Redis 7.4; the tests of field expiry will say so" >&2

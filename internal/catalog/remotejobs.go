@@ -54,6 +54,9 @@ type RemoteJob struct {
 	// Position marks how far a restore has durably written the copy's pages.
 	Position string `json:"position,omitempty"`
 
+	// PurgeAfter, if set, makes a prune remove from a versioned bucket what has been deleted for so long.
+	PurgeAfter *time.Duration `json:"purgeAfter,omitempty"`
+
 	Ended time.Time `json:"ended,omitzero"`
 	// Bytes is how much the job has sent, read or freed. Notes holds anything else to report.
 	Bytes int64    `json:"bytes,omitempty"`

@@ -23,6 +23,10 @@ const (
 // the versions that wait to be copied.
 const LevelRemotes = 5
 
+// LevelS3Options is the level from which a store can have a profile, a proxy or virtual-host style,
+// and be purged. An older server would ignore these options.
+const LevelS3Options = Level
+
 // MaxRemotes is how many remotes a cluster can have.
 const MaxRemotes = 64
 
@@ -48,6 +52,11 @@ type Remote struct {
 	Region   string `json:"region,omitempty"`
 	// CredentialsFile names the file with the credentials. If it is empty, an S3 store uses the server's environment.
 	CredentialsFile string `json:"credentialsFile,omitempty"`
+	// Profile names a section of that file.
+	Profile string `json:"profile,omitempty"`
+	// Proxy is the URL of an HTTP proxy. VirtualHost puts the bucket's name into the host name.
+	Proxy       string `json:"proxy,omitempty"`
+	VirtualHost bool   `json:"virtualHost,omitempty"`
 	// KeyFile names the file with a store's key. It is empty if the store is not encrypted.
 	KeyFile string `json:"keyFile,omitempty"`
 	// CAFile names the CA certificates that verify the remote. If it is empty, the system's are used.

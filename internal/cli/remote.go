@@ -106,6 +106,7 @@ somewhere else: without the key, nobody can restore anything.`,
 
 func (a *App) remoteAdd() *cobra.Command {
 	r := &atollv1.Remote{}
+	var existing bool
 	cmd := &cobra.Command{
 		Use:   "add NAME ADDRESS",
 		Short: "Define a remote, and set up its store if that is empty",
@@ -119,8 +120,11 @@ func (a *App) remoteAdd() *cobra.Command {
 The cluster keeps only the paths of the files. Every server reads them itself,
 and every running one is asked to reach the remote before it is added. For S3,
 the credentials file has lines AWS_ACCESS_KEY_ID=... and
-AWS_SECRET_ACCESS_KEY=...; without a file, these variables are taken from the
-servers' environment.`,
+AWS_SECRET_ACCESS_KEY=..., or is one of the AWS CLI or of rclone. Without a
+file, these variables are taken from the servers' environment.
+
+For a recovery, pass --existing: a mistyped address then fails, and does not
+become a new, empty store.`,
 		Example: `  atoll remote add vault https://s3.example.com/backups/atoll \
     --key-file /etc/atoll/vault.key --credentials-file /etc/atoll/s3.env
   atoll remote add nas /mnt/nas/atoll --key-file /etc/atoll/vault.key`,
@@ -141,12 +145,13 @@ servers' environment.`,
 				}
 			}
 			return a.Call(cmd, func(ctx context.Context, c *api.Client) error {
-				added, err := c.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: r})
+				added, err := c.Remotes.AddRemote(ctx, &atollv1.AddRemoteRequest{Remote: r, Existing: existing})
 				if err != nil {
 					return err
 				}
 				return a.Show(added, func() {
 					fmt.Fprintf(a.Out, "added remote %s (%s)\n", r.Name, a.remoteTraits(added))
+					a.printStore(added)
 					if r.KeyFile != "" && !r.ReadOnly {
 						a.Hint("keep the address and the key outside the cluster: restores need both")
 					}
@@ -158,11 +163,28 @@ servers' environment.`,
 	f.StringVar(&r.KeyFile, "key-file", "", `file on the servers with the store's key, from "atoll remote keygen"`)
 	f.BoolVar(&r.Unencrypted, "unencrypted", false, "use no key: whoever can read the store can read the data")
 	f.StringVar(&r.CredentialsFile, "credentials-file", "", "file on the servers with the login")
+	f.StringVar(&r.Profile, "profile", "", "section of the credentials file to use")
+	f.StringVar(&r.Proxy, "proxy", "", "reach S3 through this proxy, http[s]://HOST:PORT")
+	f.BoolVar(&r.VirtualHost, "virtual-host", false, "send S3 requests to BUCKET.HOST, not HOST/BUCKET")
+	f.BoolVar(&existing, "existing", false, "fail if there is no store at the address")
 	f.StringVar(&r.CaFile, "remote-ca-file", "", "file on the servers with the CA certificates (PEM) of the remote")
 	f.StringVar(&r.Region, "region", "", "S3 region; default: ask the store")
 	f.Var((*rateValue)(&r.Rate), "rate", "limit each server's traffic with the remote, such as 50M a second")
 	f.BoolVar(&r.ReadOnly, "read-only", false, "only list, verify and restore")
 	return cmd
+}
+
+// printStore says what was at the address of a remote that has been added.
+func (a *App) printStore(added *atollv1.Remote) {
+	switch added.Store {
+	case "found":
+		fmt.Fprintln(a.Out, "found an existing store")
+	case "created":
+		fmt.Fprintln(a.Out, "created a new, empty store")
+	}
+	if added.Versioned {
+		a.Hint(`the bucket keeps deleted objects: see "atoll remote prune --help"`)
+	}
 }
 
 func (a *App) remoteTraits(r *atollv1.Remote) string {

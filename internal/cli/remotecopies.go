@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/atollstore/atoll/internal/api"
@@ -293,19 +294,34 @@ func (a *App) previewForget(cmd *cobra.Command, q *atollv1.PruneRemoteRequest) (
 }
 
 func (a *App) remotePrune() *cobra.Command {
+	var purgeAfter string
 	cmd := &cobra.Command{
 		Use:   "prune REMOTE",
 		Short: "Free the space in a store that no copy needs",
 		Long: `Free the space that no copy needs, such as that of copies that were never
-finished. It deletes no copy. Retention and "atoll remote forget" prune too.`,
+finished. It deletes no copy. Retention and "atoll remote forget" prune too.
+
+A bucket with versioning keeps what is deleted, and so frees nothing. Give it a
+lifecycle rule for noncurrent versions, or pass --purge-after to permanently
+remove what has been deleted for that long. Locked objects stay.`,
+		Example:           "  atoll remote prune vault\n  atoll remote prune vault --purge-after 30d",
 		Args:              exactArgs(1, "a remote"),
 		ValidArgsFunction: a.completeRemote(false),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			q := &atollv1.PruneRemoteRequest{Remote: args[0]}
+			if purgeAfter != "" {
+				age, err := atoll.ParseDuration(purgeAfter)
+				if err != nil {
+					return client.UsageError{Err: err}
+				}
+				q.PurgeAfter = durationpb.New(age)
+			}
 			return a.runRemoteTasks(cmd, func(ctx context.Context, c *api.Client) (*atollv1.RemoteTasks, error) {
-				return c.Remotes.PruneRemote(ctx, &atollv1.PruneRemoteRequest{Remote: args[0]})
+				return c.Remotes.PruneRemote(ctx, q)
 			})
 		},
 	}
+	cmd.Flags().StringVar(&purgeAfter, "purge-after", "", "purge objects that were deleted this long ago, such as 30d")
 	taskFlags(cmd, nil)
 	return cmd
 }

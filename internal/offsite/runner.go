@@ -19,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/qos"
 	"github.com/atollstore/atoll/internal/remote"
+	"github.com/atollstore/atoll/internal/remote/objstore"
 )
 
 const (
@@ -339,7 +340,7 @@ func retryable(j catalog.RemoteJob, err error) bool {
 		return false
 	}
 	transient := []error{atoll.ErrUnreachable, atoll.ErrUnavailable, atoll.ErrTimeout, atoll.ErrBusy, atoll.ErrConflict,
-		atoll.ErrFenced, atoll.ErrClosed, context.DeadlineExceeded}
+		atoll.ErrFenced, atoll.ErrClosed, context.DeadlineExceeded, objstore.ErrExpired}
 	passing := slices.ContainsFunc(transient, func(kind error) bool { return errors.Is(err, kind) })
 	if j.Scheduled {
 		return passing || j.Failures < maxFailures

@@ -30,6 +30,7 @@ type Store struct {
 	*remote.Remote
 	name    string
 	objects objstore.Store
+	bucket  objstore.Bucket // bucket is nil for a directory, and for a read-only remote.
 }
 
 // access says how a store is opened.
@@ -78,8 +79,10 @@ func open(ctx context.Context, rec catalog.Remote, how access) (_ *Store, err er
 	if err != nil {
 		return nil, err
 	}
+	bucket, _ := objects.(objstore.Bucket)
+	objects = advised{objects, rec}
 	if rec.ReadOnly {
-		objects = readOnly{objects}
+		objects, bucket = readOnly{objects}, nil
 	}
 	if how.throttle != nil {
 		objects = throttled{objects, how.throttle}
@@ -89,7 +92,7 @@ func open(ctx context.Context, rec catalog.Remote, how access) (_ *Store, err er
 		_ = objects.Close() // Close only releases idle connections.
 		return nil, withAdvice(rec, err)
 	}
-	return &Store{Remote: opened, name: rec.Name, objects: objects}, nil
+	return &Store{Remote: opened, name: rec.Name, objects: objects, bucket: bucket}, nil
 }
 
 // Close releases the connections.
@@ -97,7 +100,7 @@ func (s *Store) Close() { _ = s.objects.Close() }
 
 // configOf reads the credentials and certificates that a record refers to.
 func configOf(rec catalog.Remote) (c objstore.Config, err error) {
-	c.Address, c.Region = rec.Address, rec.Region
+	c.Address, c.Region, c.Proxy, c.VirtualHost = rec.Address, rec.Region, rec.Proxy, rec.VirtualHost
 	if rec.Kind != catalog.RemoteS3 {
 		return c, nil
 	}
@@ -107,7 +110,9 @@ func configOf(rec catalog.Remote) (c objstore.Config, err error) {
 		}
 	}
 	if rec.CredentialsFile != "" {
-		c.Credentials, err = parseFile("credentials file", rec.CredentialsFile, objstore.ParseCredentials)
+		parse := func(text string) (objstore.Credentials, error) { return objstore.ParseCredentials(text, rec.Profile) }
+		c.Reload = func() (objstore.Credentials, error) { return parseFile("credentials file", rec.CredentialsFile, parse) }
+		c.Credentials, err = c.Reload()
 		return c, err
 	}
 	c.Credentials, err = objstore.CredentialsFromEnv(os.Getenv)
@@ -143,16 +148,13 @@ func parseFile[T any](what, path string, parse func(string) (T, error)) (parsed 
 func withAdvice(rec catalog.Remote, err error) error {
 	directory := rec.Kind == catalog.RemoteDirectory
 	switch {
+	case api.Hint(err) != "":
 	case errors.Is(err, atoll.ErrIdentity):
 		return api.WithHint(err, "use the key that the store was set up with, or an empty place for a new store")
-	case errors.Is(err, atoll.ErrDenied) && directory:
-		return api.WithHint(err, "let the server's user read and write the directory")
-	case errors.Is(err, atoll.ErrDenied):
-		return api.WithHint(err, "check the credentials, the region, and that the account may list, read, write and delete in the bucket")
 	case errors.Is(err, atoll.ErrNotExist) && directory:
-		return api.WithHint(err, "every server must have the same directory mounted at this path")
+		return api.WithHint(err, "check the path; every server must have the same directory mounted there")
 	case errors.Is(err, atoll.ErrNotExist):
-		return api.WithHint(err, "check the address; the bucket has to be created with the store's own tools")
+		return api.WithHint(err, "check the bucket and the prefix in the address")
 	case errors.Is(err, atoll.ErrUnreachable), errors.Is(err, atoll.ErrTimeout), errors.Is(err, atoll.ErrUnavailable):
 		return api.WithHint(err, "check the address, and that the servers can reach the store")
 	}

@@ -103,5 +103,5 @@ func prune(ctx context.Context, store *Store, j *job) error {
 	}
 	j.Bytes = result.Freed
 	j.note("%s remain in the store", atoll.FormatSize(result.Kept))
-	return nil
+	return pruneVersions(ctx, store, j)
 }

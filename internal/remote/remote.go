@@ -42,6 +42,7 @@ type Remote struct {
 	sealer  *sealer
 	decoder *zstd.Decoder
 	workers int
+	created bool
 	blocks  *blockCache // blocks is set only in the Remote with which a prune reads indexes.
 
 	// Tests lower these.
@@ -70,6 +71,7 @@ func Open(ctx context.Context, store objstore.Store, o Options) (*Remote, error)
 	}
 	err = r.identify(ctx)
 	if o.Create && (err == nil || errors.Is(err, atoll.ErrNotExist)) {
+		r.created = err != nil
 		err = r.create(ctx)
 	}
 	if err != nil {
@@ -77,6 +79,9 @@ func Open(ctx context.Context, store objstore.Store, o Options) (*Remote, error)
 	}
 	return r, nil
 }
+
+// Created reports whether Open found no store, and set up a new one.
+func (r *Remote) Created() bool { return r.created }
 
 // identify checks that the store is one of this key. If its marker is lost, any reference will do.
 func (r *Remote) identify(ctx context.Context) error {

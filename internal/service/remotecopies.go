@@ -290,6 +290,10 @@ func (b *Backend) PruneRemote(ctx context.Context, q *atollv1.PruneRemoteRequest
 	if err := checkCount(len(q.Copies), 0); err != nil {
 		return nil, err
 	}
+	purgeAfter, err := b.purgeAge(q.PurgeAfter)
+	if err != nil {
+		return nil, err
+	}
 	store, err := b.openStore(ctx, q.Remote, true)
 	if err != nil {
 		return nil, err
@@ -322,7 +326,7 @@ func (b *Backend) PruneRemote(ctx context.Context, q *atollv1.PruneRemoteRequest
 	if _, failed := offsite.Reconcile(ctx, b.cat, b.cat.State(), store); err != nil || failed != nil {
 		return nil, cmp.Or(err, failed)
 	}
-	out, err := b.startJobs(ctx, catalog.RemoteJob{Kind: catalog.JobPrune, Remote: q.Remote})
+	out, err := b.startJobs(ctx, catalog.RemoteJob{Kind: catalog.JobPrune, Remote: q.Remote, PurgeAfter: purgeAfter})
 	if err == nil {
 		out.Notes = labels
 	}

@@ -36,6 +36,7 @@ func remoteRecord(m *atollv1.Remote) (catalog.Remote, error) {
 	r := catalog.Remote{
 		Name: m.GetName(), Kind: catalog.RemoteS3, Address: m.GetAddress(), Region: m.GetRegion(), CredentialsFile: m.GetCredentialsFile(),
 		KeyFile: m.GetKeyFile(), CAFile: m.GetCaFile(), Rate: m.GetRate(), ReadOnly: m.GetReadOnly(),
+		Profile: m.GetProfile(), Proxy: m.GetProxy(), VirtualHost: m.GetVirtualHost(),
 	}
 	if err := cmp.Or(catalog.ValidateRemoteName(r.Name), checkRemoteRate(r.Rate)); err != nil {
 		return r, err
@@ -50,14 +51,20 @@ func remoteRecord(m *atollv1.Remote) (catalog.Remote, error) {
 	}
 	paths := []string{r.CredentialsFile, r.KeyFile, r.CAFile}
 	switch {
-	case slices.ContainsFunc(append(paths, r.Address, r.Region), func(text string) bool { return len(text) > maxRemoteText }):
-		return refuse(fmt.Sprintf("its address, region and paths may have %d bytes each", maxRemoteText), "")
+	case slices.ContainsFunc(append(paths, r.Address, r.Region, r.Profile, r.Proxy), func(text string) bool { return len(text) > maxRemoteText }):
+		return refuse(fmt.Sprintf("its address, region, profile, proxy and paths may have %d bytes each", maxRemoteText), "")
 	case slices.ContainsFunc(paths, func(path string) bool { return path != "" && !isPath(path) }):
 		return refuse("its files need absolute paths", "the servers read them; give the paths that they have there")
 	case r.Kind != catalog.RemoteDirectory && strings.ContainsAny(r.Address, "@?"):
 		return refuse("its address must not contain a login or a query", "put the credentials into a file, and name it with --credentials-file")
 	case r.Kind == catalog.RemoteDirectory && r.CredentialsFile+r.CAFile+r.Region != "":
 		return refuse("a directory has no credentials, CA or region", "")
+	case r.Kind != catalog.RemoteS3 && hasS3Options(r):
+		return refuse("only an S3 store takes a profile, a proxy or --virtual-host", "")
+	case r.Profile != "" && r.CredentialsFile == "":
+		return refuse("a profile needs a credentials file", "name it with --credentials-file")
+	case strings.ContainsAny(r.Proxy, "@?"):
+		return refuse("its proxy must not contain a login or a query", "the cluster keeps no secrets; let the proxy admit the servers by address")
 	case !r.IsStore() && (r.KeyFile+r.Region != "" || m.Unencrypted || r.ReadOnly):
 		return refuse("a cluster takes no key, region, --unencrypted or --read-only", "")
 	case r.IsStore() && m.GetUnencrypted() && r.KeyFile != "":
@@ -66,6 +73,29 @@ func remoteRecord(m *atollv1.Remote) (catalog.Remote, error) {
 		return refuse("a store needs a key", `"atoll remote keygen FILE" makes one for --key-file; --unencrypted does without`)
 	}
 	return r, nil
+}
+
+func hasS3Options(r catalog.Remote) bool { return r.Profile != "" || r.Proxy != "" || r.VirtualHost }
+
+// requireS3Options refuses options that an older server in the cluster would ignore.
+func (b *Backend) requireS3Options(what string) error {
+	if level := b.cat.State().Cluster.Level; level < catalog.LevelS3Options {
+		return api.WithHint(fmt.Errorf("%s needs format level %d, and the cluster has %d: %w", what, catalog.LevelS3Options, level, atoll.ErrVersion),
+			"upgrade all servers; the level then rises by itself")
+	}
+	return nil
+}
+
+// purgeAge checks the age at which a prune purges deleted objects. With nil it purges none.
+func (b *Backend) purgeAge(asked *durationpb.Duration) (*time.Duration, error) {
+	if asked == nil {
+		return nil, nil
+	}
+	age := asked.AsDuration()
+	if age < 0 {
+		return nil, fmt.Errorf("purge after a negative time: %w", atoll.ErrInvalid)
+	}
+	return &age, b.requireS3Options("purging")
 }
 
 func plainAddress(address string) string { return path.Clean(strings.TrimPrefix(address, "file://")) }
@@ -86,6 +116,7 @@ func remoteMessage(r catalog.Remote) *atollv1.Remote {
 	return &atollv1.Remote{
 		Name: r.Name, Kind: string(r.Kind), Address: r.Address, Region: r.Region, CredentialsFile: r.CredentialsFile, KeyFile: r.KeyFile,
 		CaFile: r.CAFile, Unencrypted: r.IsStore() && r.KeyFile == "", Rate: r.Rate, ReadOnly: r.ReadOnly, Created: timestamppb.New(r.Created),
+		Profile: r.Profile, Proxy: r.Proxy, VirtualHost: r.VirtualHost,
 	}
 }
 
@@ -100,6 +131,11 @@ func (b *Backend) AddRemote(ctx context.Context, q *atollv1.AddRemoteRequest) (*
 		return nil, api.WithHint(fmt.Errorf("remotes need format level %d, and the cluster has %d: %w", catalog.LevelRemotes, st.Cluster.Level, atoll.ErrVersion),
 			"upgrade all servers; the level then rises by itself")
 	}
+	if hasS3Options(r) {
+		if err := b.requireS3Options("a profile, a proxy or --virtual-host"); err != nil {
+			return nil, err
+		}
+	}
 	for _, other := range st.Remotes {
 		if other.Name == r.Name {
 			return nil, fmt.Errorf("remote %q: %w", r.Name, atoll.ErrExist)
@@ -108,8 +144,9 @@ func (b *Backend) AddRemote(ctx context.Context, q *atollv1.AddRemoteRequest) (*
 			return nil, fmt.Errorf("remote %q has that address: %w", other.Name, atoll.ErrExist)
 		}
 	}
+	out := remoteMessage(r)
 	if r.IsStore() {
-		err = b.setUpStore(ctx, r)
+		err = b.setUpStore(ctx, r, q.Existing, out)
 	} else if r.Identity, err = b.identifyCluster(ctx, r); err == nil {
 		err = b.checkAtOthers(ctx, r, "")
 	}
@@ -119,16 +156,26 @@ func (b *Backend) AddRemote(ctx context.Context, q *atollv1.AddRemoteRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	return remoteMessage(r), nil
+	out.Created = timestamppb.New(r.Created)
+	return out, nil
 }
 
-// setUpStore opens or creates a store, and makes sure that all servers reach the same one.
-func (b *Backend) setUpStore(ctx context.Context, r catalog.Remote) error {
-	store, err := offsite.Create(ctx, r)
+// setUpStore opens or creates a store, and makes sure that all servers reach the same one. It
+// describes the store in out.
+func (b *Backend) setUpStore(ctx context.Context, r catalog.Remote, existing bool, out *atollv1.Remote) error {
+	open := offsite.Create
+	if existing {
+		open = offsite.Open
+	}
+	store, err := open(ctx, r)
 	if err != nil {
 		return err
 	}
 	defer store.Close()
+	out.Store, out.Versioned = "found", store.Versioned(ctx)
+	if store.Created() {
+		out.Store = "created"
+	}
 	if r.ReadOnly {
 		return b.checkAtOthers(ctx, r, "")
 	}
@@ -303,6 +350,9 @@ func (b *Backend) remoteEvent(ctx context.Context, c api.Call) (catalog.Event, b
 	case *atollv1.PruneRemoteRequest:
 		if len(q.Copies) > 0 {
 			return about(q.Remote, "delete copies from remote: "+strings.Join(q.Copies, ", "))
+		}
+		if q.PurgeAfter != nil {
+			return about(q.Remote, "purge what has been deleted for "+atoll.FormatDuration(q.PurgeAfter.AsDuration()))
 		}
 		return about(q.Remote, c.What)
 	case *atollv1.SetRemoteScheduleRequest:

@@ -10495,6 +10495,11 @@ type Remote struct {
 	Rate            int64                  `protobuf:"varint,9,opt,name=rate,proto3" json:"rate,omitempty"`                          // bytes a second for each server; 0: no limit
 	ReadOnly        bool                   `protobuf:"varint,10,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"` // only list, verify and restore
 	Created         *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=created,proto3" json:"created,omitempty"`
+	Profile         string                 `protobuf:"bytes,200,opt,name=profile,proto3" json:"profile,omitempty"`                             // a section of the credentials file
+	Proxy           string                 `protobuf:"bytes,201,opt,name=proxy,proto3" json:"proxy,omitempty"`                                 // the URL of an HTTP proxy
+	VirtualHost     bool                   `protobuf:"varint,202,opt,name=virtual_host,json=virtualHost,proto3" json:"virtual_host,omitempty"` // send requests to BUCKET.HOST
+	Store           string                 `protobuf:"bytes,203,opt,name=store,proto3" json:"store,omitempty"`                                 // only from AddRemote: "found" or "created"
+	Versioned       bool                   `protobuf:"varint,204,opt,name=versioned,proto3" json:"versioned,omitempty"`                        // only from AddRemote: the bucket keeps deleted objects
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -10604,6 +10609,41 @@ func (x *Remote) GetCreated() *timestamppb.Timestamp {
 		return x.Created
 	}
 	return nil
+}
+
+func (x *Remote) GetProfile() string {
+	if x != nil {
+		return x.Profile
+	}
+	return ""
+}
+
+func (x *Remote) GetProxy() string {
+	if x != nil {
+		return x.Proxy
+	}
+	return ""
+}
+
+func (x *Remote) GetVirtualHost() bool {
+	if x != nil {
+		return x.VirtualHost
+	}
+	return false
+}
+
+func (x *Remote) GetStore() string {
+	if x != nil {
+		return x.Store
+	}
+	return ""
+}
+
+func (x *Remote) GetVersioned() bool {
+	if x != nil {
+		return x.Versioned
+	}
+	return false
 }
 
 // CopyState says how current a medium's copy at a remote is.
@@ -11129,6 +11169,7 @@ func (x *RemoteTasks) GetOmitted() int32 {
 type AddRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        *Remote                `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Existing      bool                   `protobuf:"varint,200,opt,name=existing,proto3" json:"existing,omitempty"` // fail if there is no store at the address
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11168,6 +11209,13 @@ func (x *AddRemoteRequest) GetRemote() *Remote {
 		return x.Remote
 	}
 	return nil
+}
+
+func (x *AddRemoteRequest) GetExisting() bool {
+	if x != nil {
+		return x.Existing
+	}
+	return false
 }
 
 type CheckRemoteRequest struct {
@@ -11889,8 +11937,9 @@ func (x *RestoreFromRemoteRequest) GetRate() int64 {
 type PruneRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
-	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                // NAME for all its copies, NAME@VERSION or an id
-	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only list them, in notes
+	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                             // NAME for all its copies, NAME@VERSION or an id
+	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`              // only list them, in notes
+	PurgeAfter    *durationpb.Duration   `protobuf:"bytes,200,opt,name=purge_after,json=purgeAfter,proto3" json:"purge_after,omitempty"` // permanently remove from a versioned bucket what has been deleted for so long
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11944,6 +11993,13 @@ func (x *PruneRemoteRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *PruneRemoteRequest) GetPurgeAfter() *durationpb.Duration {
+	if x != nil {
+		return x.PurgeAfter
+	}
+	return nil
 }
 
 type MountRequest struct {
@@ -16302,7 +16358,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0eGetTaskRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"#\n" +
 	"\x11CancelTaskRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xca\x02\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xd6\x03\n" +
 	"\x06Remote\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -16315,7 +16371,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04rate\x18\t \x01(\x03R\x04rate\x12\x1b\n" +
 	"\tread_only\x18\n" +
 	" \x01(\bR\breadOnly\x124\n" +
-	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\"\xfe\x02\n" +
+	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x12\x19\n" +
+	"\aprofile\x18\xc8\x01 \x01(\tR\aprofile\x12\x15\n" +
+	"\x05proxy\x18\xc9\x01 \x01(\tR\x05proxy\x12\"\n" +
+	"\fvirtual_host\x18\xca\x01 \x01(\bR\vvirtualHost\x12\x15\n" +
+	"\x05store\x18\xcb\x01 \x01(\tR\x05store\x12\x1d\n" +
+	"\tversioned\x18\xcc\x01 \x01(\bR\tversioned\"\xfe\x02\n" +
 	"\tCopyState\x12\x16\n" +
 	"\x06medium\x18\x01 \x01(\tR\x06medium\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -16368,9 +16429,10 @@ const file_atoll_proto_rawDesc = "" +
 	"\vRemoteTasks\x12$\n" +
 	"\x05tasks\x18\x01 \x03(\v2\x0e.atoll.v1.TaskR\x05tasks\x12\x14\n" +
 	"\x05notes\x18\x02 \x03(\tR\x05notes\x12\x18\n" +
-	"\aomitted\x18\x03 \x01(\x05R\aomitted\"<\n" +
+	"\aomitted\x18\x03 \x01(\x05R\aomitted\"Y\n" +
 	"\x10AddRemoteRequest\x12(\n" +
-	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\"T\n" +
+	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\x12\x1b\n" +
+	"\bexisting\x18\xc8\x01 \x01(\bR\bexisting\"T\n" +
 	"\x12CheckRemoteRequest\x12(\n" +
 	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\x12\x14\n" +
 	"\x05probe\x18\x02 \x01(\tR\x05probe\"\x15\n" +
@@ -16416,11 +16478,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\n" +
 	"redundancy\x18\x06 \x01(\tR\n" +
 	"redundancy\x12\x12\n" +
-	"\x04rate\x18\a \x01(\x03R\x04rate\"]\n" +
+	"\x04rate\x18\a \x01(\x03R\x04rate\"\x9a\x01\n" +
 	"\x12PruneRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x95\x01\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12;\n" +
+	"\vpurge_after\x18\xc8\x01 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"purgeAfter\"\x95\x01\n" +
 	"\fMountRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x10\n" +
@@ -17221,285 +17285,286 @@ var file_atoll_proto_depIdxs = []int32{
 	164, // 107: atoll.v1.ListRemotesResponse.media:type_name -> atoll.v1.CopyState
 	166, // 108: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
 	246, // 109: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	185, // 110: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	247, // 111: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	246, // 112: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	246, // 113: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	247, // 114: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	192, // 115: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	246, // 116: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	193, // 117: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	193, // 118: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	193, // 119: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	193, // 120: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	193, // 121: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	246, // 122: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	12,  // 123: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	200, // 124: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	203, // 125: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	246, // 126: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	247, // 127: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	246, // 128: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	247, // 129: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	204, // 130: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	247, // 131: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	204, // 132: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	247, // 133: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	218, // 134: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	219, // 135: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	245, // 136: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	247, // 137: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	246, // 138: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	219, // 139: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	116, // 140: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	226, // 141: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	246, // 142: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	229, // 143: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	246, // 144: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	229, // 145: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	232, // 146: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	246, // 147: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	232, // 148: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	247, // 149: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 150: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 151: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 152: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 153: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 154: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 155: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 156: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 157: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 158: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 159: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 160: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 161: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 162: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 163: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 164: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 165: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 166: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 167: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 168: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 169: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 170: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 171: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 172: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 173: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	80,  // 174: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	84,  // 175: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	88,  // 176: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	85,  // 177: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	89,  // 178: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	90,  // 179: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	92,  // 180: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	81,  // 181: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	82,  // 182: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	83,  // 183: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 184: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 185: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	74,  // 186: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	76,  // 187: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	78,  // 188: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	95,  // 189: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	97,  // 190: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	99,  // 191: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	100, // 192: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	102, // 193: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	103, // 194: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	105, // 195: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	106, // 196: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	108, // 197: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	109, // 198: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	110, // 199: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	113, // 200: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	117, // 201: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	119, // 202: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	121, // 203: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	122, // 204: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	124, // 205: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	127, // 206: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	128, // 207: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	130, // 208: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	132, // 209: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	133, // 210: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	134, // 211: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	135, // 212: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	140, // 213: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	138, // 214: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	142, // 215: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	143, // 216: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	145, // 217: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	146, // 218: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	149, // 219: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	150, // 220: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	152, // 221: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	156, // 222: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	153, // 223: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	154, // 224: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	159, // 225: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	161, // 226: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	162, // 227: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	169, // 228: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	170, // 229: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	172, // 230: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	174, // 231: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	175, // 232: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	177, // 233: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	178, // 234: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	179, // 235: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	181, // 236: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	182, // 237: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	183, // 238: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	184, // 239: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	186, // 240: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	188, // 241: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	205, // 242: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	206, // 243: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	208, // 244: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	209, // 245: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	210, // 246: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	211, // 247: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	212, // 248: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	214, // 249: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	216, // 250: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	220, // 251: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	222, // 252: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	224, // 253: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	190, // 254: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	194, // 255: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	196, // 256: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	198, // 257: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	201, // 258: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	227, // 259: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	230, // 260: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 261: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 262: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 263: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 264: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	233, // 265: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	235, // 266: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 267: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 268: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 269: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 270: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 271: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 272: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 273: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 274: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 275: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 276: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 277: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 278: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 279: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 280: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 281: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 282: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 283: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 284: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 285: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 286: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 287: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 288: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 289: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 290: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 291: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	87,  // 292: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 293: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	86,  // 294: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 295: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	91,  // 296: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	93,  // 297: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 298: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 299: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 300: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 301: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 302: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	75,  // 303: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	77,  // 304: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	79,  // 305: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	96,  // 306: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	98,  // 307: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	96,  // 308: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	101, // 309: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	94,  // 310: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	104, // 311: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	94,  // 312: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	107, // 313: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 314: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	158, // 315: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	111, // 316: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	114, // 317: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	118, // 318: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	120, // 319: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	94,  // 320: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	123, // 321: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	125, // 322: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	126, // 323: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	129, // 324: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	131, // 325: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	126, // 326: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	126, // 327: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	126, // 328: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	126, // 329: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	136, // 330: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	139, // 331: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	141, // 332: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	144, // 333: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	126, // 334: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	147, // 335: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	148, // 336: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	151, // 337: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	148, // 338: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	157, // 339: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	148, // 340: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	155, // 341: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	160, // 342: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	158, // 343: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	158, // 344: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	163, // 345: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	171, // 346: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	173, // 347: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	163, // 348: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	176, // 349: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	168, // 350: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	164, // 351: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	180, // 352: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	168, // 353: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 354: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 355: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	185, // 356: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	187, // 357: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	189, // 358: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	204, // 359: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	207, // 360: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	204, // 361: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	204, // 362: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	204, // 363: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	204, // 364: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	213, // 365: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	215, // 366: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	217, // 367: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	221, // 368: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	223, // 369: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	225, // 370: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	191, // 371: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	195, // 372: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	197, // 373: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	199, // 374: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	202, // 375: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	228, // 376: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	231, // 377: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 378: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 379: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 380: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	158, // 381: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	234, // 382: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	236, // 383: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	267, // [267:384] is the sub-list for method output_type
-	150, // [150:267] is the sub-list for method input_type
-	150, // [150:150] is the sub-list for extension type_name
-	150, // [150:150] is the sub-list for extension extendee
-	0,   // [0:150] is the sub-list for field type_name
+	247, // 110: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	185, // 111: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	247, // 112: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	246, // 113: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	246, // 114: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	247, // 115: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	192, // 116: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	246, // 117: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	193, // 118: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	193, // 119: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	193, // 120: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	193, // 121: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	193, // 122: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	246, // 123: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	12,  // 124: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	200, // 125: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	203, // 126: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	246, // 127: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	247, // 128: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	246, // 129: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	247, // 130: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	204, // 131: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	247, // 132: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	204, // 133: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	247, // 134: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	218, // 135: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	219, // 136: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	245, // 137: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	247, // 138: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	246, // 139: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	219, // 140: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 141: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	226, // 142: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	246, // 143: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	229, // 144: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	246, // 145: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	229, // 146: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	232, // 147: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	246, // 148: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	232, // 149: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	247, // 150: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 151: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 152: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 153: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 154: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 155: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 156: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 157: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 158: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 159: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 160: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 161: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 162: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 163: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 164: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 165: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 166: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 167: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 168: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 169: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 170: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 171: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 172: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 173: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 174: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 175: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 176: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 177: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 178: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 179: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 180: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 181: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 182: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 183: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 184: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 185: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 186: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 187: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 188: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 189: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 190: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 191: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 192: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 193: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 194: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 195: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 196: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 197: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 198: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 199: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 200: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 201: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 202: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 203: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 204: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 205: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 206: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 207: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 208: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 209: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 210: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 211: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 212: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 213: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 214: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 215: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 216: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 217: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 218: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 219: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 220: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 221: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 222: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 223: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 224: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 225: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 226: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 227: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 228: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	169, // 229: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	170, // 230: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	172, // 231: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	174, // 232: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	175, // 233: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	177, // 234: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	178, // 235: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	179, // 236: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	181, // 237: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	182, // 238: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	183, // 239: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	184, // 240: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	186, // 241: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	188, // 242: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	205, // 243: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	206, // 244: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	208, // 245: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	209, // 246: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	210, // 247: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	211, // 248: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	212, // 249: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	214, // 250: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	216, // 251: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	220, // 252: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	222, // 253: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	224, // 254: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	190, // 255: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	194, // 256: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	196, // 257: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	198, // 258: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	201, // 259: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	227, // 260: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	230, // 261: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 262: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 263: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 264: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 265: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	233, // 266: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	235, // 267: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 268: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 269: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 270: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 271: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 272: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 273: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 274: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 275: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 276: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 277: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 278: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 279: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 280: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 281: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 282: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 283: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 284: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 285: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 286: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 287: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 288: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 289: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 290: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 291: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 292: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 293: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 294: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 295: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 296: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 297: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 298: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 299: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 300: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 301: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 302: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 303: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 304: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 305: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 306: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 307: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 308: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 309: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 310: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 311: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 312: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 313: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 314: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 315: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 316: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 317: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 318: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 319: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 320: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 321: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 322: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 323: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 324: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 325: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 326: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 327: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 328: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 329: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 330: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 331: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 332: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 333: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 334: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 335: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 336: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 337: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 338: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 339: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 340: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 341: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 342: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 343: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 344: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 345: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 346: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	171, // 347: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	173, // 348: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 349: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	176, // 350: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 351: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 352: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	180, // 353: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 354: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 355: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 356: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	185, // 357: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	187, // 358: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	189, // 359: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	204, // 360: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	207, // 361: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	204, // 362: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	204, // 363: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	204, // 364: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	204, // 365: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	213, // 366: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	215, // 367: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	217, // 368: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	221, // 369: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	223, // 370: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	225, // 371: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	191, // 372: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	195, // 373: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	197, // 374: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	199, // 375: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	202, // 376: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	228, // 377: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	231, // 378: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 379: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 380: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 381: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 382: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	234, // 383: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	236, // 384: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	268, // [268:385] is the sub-list for method output_type
+	151, // [151:268] is the sub-list for method input_type
+	151, // [151:151] is the sub-list for extension type_name
+	151, // [151:151] is the sub-list for extension extendee
+	0,   // [0:151] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }

@@ -3,12 +3,9 @@ package objstore
 import (
 	"fmt"
 	"io"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/atollstore/atoll/internal/atoll"
-	"github.com/atollstore/atoll/internal/textfile"
 )
 
 const hidden = "(hidden)"
@@ -21,42 +18,6 @@ func (Credentials) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, hidden
 
 // MarshalText implements encoding.TextMarshaler.
 func (Credentials) MarshalText() ([]byte, error) { return []byte(hidden), nil }
-
-// ParseCredentials reads lines such as AWS_ACCESS_KEY_ID=…, as in a shell's or systemd's
-// environment file, or an AWS credentials file. Of several profiles it takes "default".
-func ParseCredentials(text string) (Credentials, error) {
-	text, err := textfile.Decode([]byte(text))
-	if err != nil {
-		return Credentials{}, fmt.Errorf("read credentials: %w", err)
-	}
-	profiles := map[string]map[string]string{}
-	profile := "default"
-	for i, line := range strings.Split(text, "\n") {
-		line = strings.TrimSpace(line)
-		if line == "" || line[0] == '#' || line[0] == ';' {
-			continue
-		}
-		if name, _, ok := strings.Cut(line[1:], "]"); ok && line[0] == '[' {
-			profile = strings.TrimSpace(name)
-			continue
-		}
-		key, value, ok := strings.Cut(strings.TrimPrefix(line, "export "), "=")
-		if !ok {
-			return Credentials{}, fmt.Errorf("line %d of the credentials is not NAME=VALUE: %w", i+1, atoll.ErrInvalid)
-		}
-		if profiles[profile] == nil {
-			profiles[profile] = map[string]string{}
-		}
-		profiles[profile][strings.ToUpper(strings.TrimSpace(key))] = textfile.Value(value)
-	}
-	values := profiles["default"]
-	if len(profiles) == 1 {
-		values = slices.Collect(maps.Values(profiles))[0]
-	} else if len(profiles) > 1 && values == nil {
-		return Credentials{}, fmt.Errorf("the credentials have several profiles, and none is named default: %w", atoll.ErrInvalid)
-	}
-	return CredentialsFromEnv(func(key string) string { return values[key] })
-}
 
 // CredentialsFromEnv takes AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN from getenv.
 func CredentialsFromEnv(getenv func(string) string) (Credentials, error) {

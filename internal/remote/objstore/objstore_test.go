@@ -145,12 +145,12 @@ func TestCredentials(t *testing.T) {
 		"[backup]\naws_access_key_id = ACCESS\naws_secret_access_key = se/cr+et=\n",
 		"[default]\naws_access_key_id = ACCESS\naws_secret_access_key = se/cr+et=\n[other]\naws_access_key_id = X\naws_session_token = Y\n",
 	} {
-		if got, err := objstore.ParseCredentials(text); err != nil || got != account {
+		if got, err := objstore.ParseCredentials(text, ""); err != nil || got != account {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
 	for _, text := range []string{"", "hunter2", "AWS_SECRET_ACCESS_KEY=hunter2", "[a]\nx=hunter2\n[b]\nx=1", "AWS_ACCESS_KEY_ID=a b\nAWS_SECRET_ACCESS_KEY=hunter2"} {
-		if _, err := objstore.ParseCredentials(text); !errors.Is(err, atoll.ErrInvalid) || strings.Contains(err.Error(), "hunter2") {
+		if _, err := objstore.ParseCredentials(text, ""); !errors.Is(err, atoll.ErrInvalid) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%q: %v", text, err)
 		}
 	}
@@ -164,7 +164,7 @@ func TestCredentials(t *testing.T) {
 func FuzzCredentials(f *testing.F) {
 	f.Add("[default]\nexport AWS_ACCESS_KEY_ID='a'\naws_secret_access_key = b # c")
 	f.Fuzz(func(t *testing.T, text string) {
-		if c, err := objstore.ParseCredentials(text); err == nil && (c.AccessKey == "" || c.SecretKey == "") {
+		if c, err := objstore.ParseCredentials(text, ""); err == nil && (c.AccessKey == "" || c.SecretKey == "") {
 			t.Fatal("empty credentials were accepted")
 		}
 	})

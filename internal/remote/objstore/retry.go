@@ -22,6 +22,7 @@ const maxBackoff = 20 * time.Second
 func (s *s3) retry(ctx context.Context, op, name string, request func() error) error {
 	backoff := retry.NewBackoff(s.config.Backoff, maxBackoff)
 	for attempt := 1; ; attempt++ {
+		used := *s.credentials.current.Load()
 		err := request()
 		if err == nil {
 			return nil
@@ -31,9 +32,13 @@ func (s *s3) retry(ctx context.Context, op, name string, request func() error) e
 		}
 		again, kind := classify(err)
 		// minio-go learns the region from a refusal.
-		again = again || attempt == 1 && s.config.Region == "" && minio.ToErrorResponse(err).Region != "" && kind == atoll.ErrDenied
+		again = again || attempt == 1 && s.config.Region == "" && minio.ToErrorResponse(err).Region != "" && kind == ErrRefused
+		// A refusal of HEAD has no body, so an expired token looks like a bad request.
+		if kind == ErrExpired || kind == ErrRefused || kind == atoll.ErrInvalid {
+			again = s.credentials.renew(used) || again
+		}
 		if !again || attempt >= s.config.Attempts {
-			return fmt.Errorf("%s %s in bucket %s: %s: %w", op, name, s.bucket, s.describe(err), kind)
+			return fmt.Errorf("%s %s in bucket %s: %s: %w", op, name, s.bucket, s.describe(err, used), kind)
 		}
 		pause := backoff.Next()
 		if err := retry.Sleep(ctx, pause/2+rand.N(pause)); err != nil {
@@ -47,14 +52,20 @@ func (s *s3) retry(ctx context.Context, op, name string, request func() error) e
 func classify(err error) (again bool, kind error) {
 	answer := minio.ToErrorResponse(err)
 	switch answer.Code {
-	case "NoSuchKey":
+	case "NoSuchKey", "NoSuchVersion":
 		return false, atoll.ErrNotExist
 	case "InvalidObjectState":
 		return false, ErrArchived
 	case "QuotaExceeded", "XMinioStorageFull", "XMinioAdminBucketQuotaExceeded":
 		return false, atoll.ErrNoSpace
-	case "AuthorizationHeaderMalformed", "InvalidRegion", "ExpiredToken", "InvalidToken":
-		return false, atoll.ErrDenied
+	case "AuthorizationHeaderMalformed", "InvalidRegion", "InvalidToken":
+		return false, ErrRefused
+	case "ExpiredToken", "TokenRefreshRequired":
+		return false, ErrExpired
+	case "AccessDenied", "InvalidRequest": // Only the message tells a lock from other refusals.
+		if text := strings.ToLower(answer.Message); strings.Contains(text, "by object lock") || strings.Contains(text, "worm protected") {
+			return false, errLocked
+		}
 	case "RequestTimeout", "IncompleteBody", "BadDigest", "InvalidDigest", "XAmzContentSHA256Mismatch", "OperationAborted":
 		return true, atoll.ErrUnavailable
 	}
@@ -69,7 +80,7 @@ func classify(err error) (again bool, kind error) {
 	case status == 0:
 		return true, atoll.ErrUnreachable
 	case status == http.StatusUnauthorized, status == http.StatusForbidden:
-		return false, atoll.ErrDenied
+		return false, ErrRefused
 	case status == http.StatusInsufficientStorage:
 		return false, atoll.ErrNoSpace
 	case status == http.StatusNotImplemented:
@@ -81,7 +92,7 @@ func classify(err error) (again bool, kind error) {
 }
 
 // describe returns one short line without credentials.
-func (s *s3) describe(err error) string {
+func (s *s3) describe(err error, used Credentials) string {
 	text := err.Error()
 	if answer := minio.ToErrorResponse(err); answer.Code != "" {
 		text = answer.Code + ": " + text
@@ -91,6 +102,6 @@ func (s *s3) describe(err error) string {
 			return ' '
 		}
 		return r
-	}, s.config.Credentials.redact(text))
+	}, s.credentials.current.Load().redact(used.redact(text)))
 	return strings.TrimRight(text[:min(len(text), 400)], ". ")
 }

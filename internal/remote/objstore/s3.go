@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -29,6 +30,8 @@ type s3 struct {
 	bucket    string
 	prefix    string // prefix is empty or ends in a slash.
 	config    Config
+
+	credentials *renewable
 }
 
 func openS3(u *url.URL, c Config) (Store, error) {
@@ -53,17 +56,28 @@ func openS3(u *url.URL, c Config) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
+	lookup := minio.BucketLookupAuto
+	if c.VirtualHost {
+		if net.ParseIP(u.Hostname()) != nil {
+			return nil, fmt.Errorf("virtual-host style needs a host name, not an IP address: %w", atoll.ErrInvalid)
+		}
+		lookup = minio.BucketLookupDNS
+	}
+	keys := newRenewable(c)
 	client, err := minio.NewCore(host, &minio.Options{
-		Creds:      credentials.NewStaticV4(c.Credentials.AccessKey, c.Credentials.SecretKey, c.Credentials.SessionToken),
-		Secure:     u.Scheme != "http",
-		Region:     c.Region,
-		Transport:  transport,
-		MaxRetries: 1, // s3.retry covers more: truncated bodies and malformed answers.
+		Creds:        credentials.New(keys),
+		BucketLookup: lookup,
+		Secure:       u.Scheme != "http",
+		Region:       c.Region,
+		Transport:    transport,
+		MaxRetries:   1, // s3.retry covers more: truncated bodies and malformed answers.
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the address of the store: %v: %w", err, atoll.ErrInvalid)
 	}
-	return &s3{client: client, transport: transport, bucket: bucket, prefix: prefix, config: c}, nil
+	// By default minio-go turns Amazon's hosts into dual-stack ones, which a firewall may not allow.
+	client.SetS3EnableDualstack(strings.Contains(host, ".dualstack."))
+	return &s3{client: client, transport: transport, bucket: bucket, prefix: prefix, config: c, credentials: keys}, nil
 }
 
 func (s *s3) Put(ctx context.Context, name string, data []byte) error {

@@ -43,6 +43,15 @@ type Object struct {
 // ErrArchived means that an object exists, but cannot be read until it is retrieved from an archive.
 var ErrArchived = fmt.Errorf("the object is archived; retrieve it with the store's own tools: %w", atoll.ErrIO)
 
+// These errors are an S3 store's kinds of atoll.ErrDenied.
+var (
+	// ErrRefused means that the store does not accept the credentials, or not for this request.
+	ErrRefused = fmt.Errorf("%w", atoll.ErrDenied)
+	// ErrExpired means that the session token has expired, and Config.Reload has no other.
+	ErrExpired = fmt.Errorf("the store's session token has expired: %w", atoll.ErrDenied)
+	errLocked  = fmt.Errorf("the object is locked: %w", atoll.ErrDenied)
+)
+
 // Config says where a store is and how to reach it.
 type Config struct {
 	// Address is one of
@@ -56,6 +65,10 @@ type Config struct {
 	Region string
 	// Credentials sign the requests. S3 requires them.
 	Credentials Credentials
+	// Reload, if set, is asked for newer credentials when a request is refused. It is called concurrently.
+	Reload func() (Credentials, error) `json:"-"`
+	// VirtualHost sends requests to BUCKET.HOST. That is the default at Amazon, Google and Alibaba.
+	VirtualHost bool
 	// CA holds certificates in PEM that replace the system's roots.
 	CA []byte
 	// Proxy is the URL of an HTTP proxy. None is taken from the environment.

@@ -11,6 +11,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -31,6 +32,9 @@ type transport struct {
 	base    *http.Transport
 	limit   *limiter
 	timeout time.Duration
+
+	storeTime       atomic.Int64 // storeTime is the date of the last listing, in Unix seconds.
+	sawDeleteMarker atomic.Bool
 }
 
 func newTransport(c Config) (*transport, error) {
@@ -86,7 +90,13 @@ func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
-	if resp.StatusCode == http.StatusOK && req.URL.Query().Has("list-type") {
+	if req.Method == http.MethodDelete && resp.Header.Get("X-Amz-Delete-Marker") == "true" {
+		t.sawDeleteMarker.Store(true)
+	}
+	if query := req.URL.Query(); resp.StatusCode == http.StatusOK && (query.Has("list-type") || query.Has("versions")) {
+		if date, err := http.ParseTime(resp.Header.Get("Date")); err == nil {
+			t.storeTime.Store(date.Unix())
+		}
 		if err := checkListing(resp); err != nil {
 			return nil, err
 		}
@@ -118,8 +128,8 @@ func checkListing(resp *http.Response) error {
 	if err != nil {
 		return err
 	}
-	if !bytes.Contains(page, []byte("ListBucketResult")) && !bytes.Contains(page, []byte("ListObjectsV2")) ||
-		!bytes.Contains(page, []byte("IsTruncated>")) {
+	has := func(text string) bool { return bytes.Contains(page, []byte(text)) }
+	if named := has("ListBucketResult") || has("ListObjectsV2") || has("ListVersionsResult"); !named || !has("IsTruncated>") {
 		return errors.New("the answer is not an S3 listing")
 	}
 	resp.Body = io.NopCloser(bytes.NewReader(page))

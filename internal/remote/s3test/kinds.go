@@ -129,11 +129,15 @@ rgw thread pool size = 16
 	return s.makeBucket(ctx)
 }
 
-func (s *Server) makeBucket(ctx context.Context) error {
-	client, err := minio.New(strings.TrimPrefix(s.Endpoint, "http://"), &minio.Options{
+func (s *Server) client() (*minio.Client, error) {
+	return minio.New(strings.TrimPrefix(s.Endpoint, "http://"), &minio.Options{
 		Creds:     credentials.NewStaticV4(s.AccessKey, s.SecretKey, ""),
 		Transport: &http.Transport{DisableKeepAlives: true}, Region: s.Region, MaxRetries: 1,
 	})
+}
+
+func (s *Server) makeBucket(ctx context.Context) error {
+	client, err := s.client()
 	if err != nil {
 		return err
 	}

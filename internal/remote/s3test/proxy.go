@@ -50,6 +50,7 @@ type Proxy struct {
 	faults     atomic.Pointer[func(*http.Request) Fault]
 	pageSize   atomic.Int64
 	objectLock atomic.Bool
+	token      atomic.Pointer[string]
 	archive    sync.Map // archive maps the key of each archived object to whether it is retrieved.
 }
 
@@ -175,6 +176,9 @@ func (p *Proxy) forward(r *http.Request, body []byte) (*http.Response, []byte, e
 	if query, n := out.URL.Query(), p.pageSize.Load(); n > 0 && query.Has("list-type") {
 		query.Set("max-keys", strconv.FormatInt(n, 10))
 		out.URL.RawQuery = query.Encode()
+	}
+	if out.URL.RawQuery != r.URL.RawQuery || p.token.Load() != nil {
+		out.Header.Del(tokenHeader) // The server has not issued the token.
 		out.Header.Del("Authorization")
 		out = signer.SignV4(*out, p.server.AccessKey, p.server.SecretKey, "", p.server.Region)
 	}

@@ -26,6 +26,7 @@ type Kind string
 const (
 	Garage  Kind = "garage"
 	RadosGW Kind = "radosgw"
+	MinIO   Kind = "minio"
 )
 
 // Bucket is the bucket that every server has.
@@ -42,6 +43,7 @@ type Server struct {
 	Region, AccessKey, SecretKey string
 
 	dir     string
+	env     []string
 	daemons []daemon
 	exited  chan struct{} // exited gets a value for each daemon that ends.
 }
@@ -64,7 +66,7 @@ func Program(name string) string {
 // Installed returns the kinds that can be started here. ATOLL_S3 restricts them to one.
 func Installed() []Kind {
 	var kinds []Kind
-	for _, k := range []Kind{Garage, RadosGW} {
+	for _, k := range []Kind{Garage, RadosGW, MinIO} {
 		if only := os.Getenv("ATOLL_S3"); Program(string(k)) != "" && (only == "" || only == string(k)) {
 			kinds = append(kinds, k)
 		}
@@ -131,6 +133,8 @@ func (s *Server) start() error {
 		err = s.startGarage(ctx, ports)
 	case RadosGW:
 		err = s.startRadosGW(ctx, ports)
+	case MinIO:
+		err = s.startMinIO(ctx)
 	default:
 		err = errors.New("unknown kind of server")
 	}
@@ -178,6 +182,7 @@ func (s *Server) command(ctx context.Context, name string, args ...string) *exec
 	cmd := exec.CommandContext(ctx, Program(name), args...)
 	cmd.Dir = s.dir
 	cmd.Env = []string{"HOME=" + s.dir, "TMPDIR=" + s.dir, "PATH=" + os.Getenv("PATH"), "RUST_LOG=warn"}
+	cmd.Env = append(cmd.Env, s.env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return cmd
 }
