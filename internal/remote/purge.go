@@ -12,7 +12,7 @@ import (
 
 // ownPrefixes returns the prefixes under which a store deletes objects.
 func ownPrefixes() []string {
-	return []string{refsPrefix, indexPrefix, packsPrefix, damagePrefix, objstore.TempPrefix}
+	return append(mediumPrefixes(), objstore.TempPrefix)
 }
 
 // isOwn tells a store's objects from those of other programs that use the same prefix.
