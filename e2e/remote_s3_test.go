@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"os"
@@ -15,7 +16,7 @@ import (
 
 // A bucket with Object Lock is reached through a proxy, with a profile whose token expires.
 func TestRemoteLockedBucket(t *testing.T) {
-	tiertest.Standard(t)
+	tiertest.Extended(t)
 	t.Parallel()
 	store := s3test.StartVersioning(t)
 	s, proxy, file := startServer(t), s3test.NewProxy(t, store), filepath.Join(tempDir(t), "credentials")
@@ -76,6 +77,40 @@ func TestRemoteLockedBucket(t *testing.T) {
 	for _, name := range []string{"early", "late"} {
 		if got, want := s.volumeSum(name), s.volumeSum("disk"); got != want {
 			t.Errorf("%s has %s, want %s", name, got, want)
+		}
+	}
+	remoteFailedRestore(s, proxy)
+}
+
+// remoteFailedRestore fails restores at their second pack. The same copy resumes, and another does not.
+func remoteFailedRestore(s *server, proxy *s3test.Proxy) {
+	fail := func(name string) {
+		firstWritten, release := context.WithCancel(s.t.Context())
+		defer release()
+		proxy.SetFaults(func(r *http.Request) s3test.Fault {
+			if !strings.Contains(r.URL.Path, "/packs/") || strings.HasSuffix(r.URL.Path, "/00") {
+				return s3test.None
+			}
+			<-firstWritten.Done()
+			return s3test.Deny
+		})
+		defer proxy.SetFaults(nil)
+		id := s.remoteTask("restore", "vault", "disk@2", "--as", name, "--detach").ID
+		eventually(s.t, "a pack is restored", func() bool { return s.task(id).Done > 0 })
+		release()
+		eventually(s.t, "the restore fails", func() bool { return s.task(id).State == "failed" })
+		s.mentions("incomplete", "info", name)
+	}
+	fail("resumed")
+	s.mentions("resumed after", "remote", "restore", "vault", "disk", "--as", "resumed")
+	fail("replaced")
+	s.writeVolume("disk", 0, markedData(3, 1<<20))
+	want := s.volumeSum("disk@2")
+	s.atoll("remote", "copy", "vault", "disk")
+	s.atoll("remote", "restore", "vault", "disk", "--as", "replaced")
+	for name, want := range map[string]string{"resumed": want, "replaced": s.volumeSum("disk")} {
+		if got := s.volumeSum(name); got != want {
+			s.t.Errorf("%s has %s, want %s", name, got, want)
 		}
 	}
 }

@@ -215,7 +215,8 @@ command lists their sources, which you can give instead. Nothing is overwritten.
 one that was not deleted is missing. It can be run again.
 
 A medium refuses clients until it is whole. The servers do the work, and
-continue when this command or a server ends.`,
+continue when this command or a server ends. If a restore fails, run it again
+to resume.`,
 		Example: `  atoll remote restore vault --all
   atoll remote restore vault disk1@41 --as disk1-monday
   atoll remote restore vault photos --at "2026-01-31 12:00"`,

@@ -90,6 +90,9 @@ func (r *Runner) forgetJobs(ctx context.Context, st *catalog.State, now time.Tim
 		keep = keepBriefly
 	}
 	for id, j := range st.RemoteJobs {
+		if resumable(j) && now.Sub(j.Ended) < keepResumable {
+			continue
+		}
 		if !j.Active() && (j.Scheduled && j.Error == "" || now.Sub(j.Ended) > keep) {
 			if err := r.cat.RemoveRemoteJob(ctx, id); err != nil {
 				return err

@@ -93,7 +93,8 @@ type pageSink interface {
 // how many bytes it did not have to write again.
 func restorePages(ctx context.Context, store *Store, id string, pages pageSink, o remote.RestoreOptions, save func(position string) error) (int64, error) {
 	var saved time.Time
-	o.Reached = func(ctx context.Context, position string) error {
+	// The position is saved under the job's context, so that another pack's failure does not lose it.
+	o.Reached = func(_ context.Context, position string) error {
 		if time.Since(saved) < saveEvery {
 			return nil
 		}
@@ -131,7 +132,7 @@ func (r *Runner) deleteVersions(ctx context.Context, rec catalog.Medium) error {
 	return nil
 }
 
-// removeIncomplete deletes the medium of a restore that was given up.
+// removeIncomplete deletes the medium of a restore that was canceled.
 func (r *Runner) removeIncomplete(ctx context.Context, j *job) error {
 	rec, err := r.liveMedium(ctx, j)
 	if err != nil || settings.Incomplete.Of(rec) == "" {

@@ -356,7 +356,7 @@ func (r *Runner) finish(ctx context.Context, j *job, failure error) error {
 		return err
 	}
 	if rec.Failures++; rec.Cancel && failure != nil {
-		failure = context.Canceled
+		failure, j.Cancel = context.Canceled, true
 	}
 	if !rec.Active() || rec.Process != j.Process {
 		return errTaken
@@ -393,8 +393,10 @@ func (r *Runner) cleanUp(ctx context.Context, j *job, failure error, retry bool)
 	switch {
 	case j.Kind == catalog.JobCopy:
 		err = r.recordFailure(ctx, j, failure, retry)
-	case j.Kind == catalog.JobRestore && !retry:
+	case j.Kind == catalog.JobRestore && j.Cancel:
 		err = r.removeIncomplete(ctx, j)
+	case j.Kind == catalog.JobRestore && !retry:
+		err = r.noteIncomplete(ctx, j)
 	}
 	if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 		r.opts.Log.Warn("cleanup after a failed job of a remote failed", "task", j.ID, "err", err)

@@ -194,6 +194,9 @@ func (b *Backend) startRestore(ctx context.Context, q *atollv1.RestoreFromRemote
 	m := catalog.Medium{Name: cmp.Or(q.NewName, c.Location.Name), Owner: cmp.Or(c.Meta.Owner, catalog.Root), RestoredFrom: c.Medium}
 	abandoned, err := b.checkRestoreTarget(ctx, m.Name, m.Owner)
 	if err == nil && abandoned != 0 {
+		if resumed, err := b.resumeRestore(ctx, q, c, abandoned, out); resumed || err != nil {
+			return abandoned, err
+		}
 		_, err = b.DeleteVolume(ctx, &atollv1.DeleteVolumeRequest{Name: m.Name, Id: abandoned.String(), Now: true})
 	}
 	if err = cmp.Or(err, catalog.CheckUserName(m.Owner), ingest.Incomplete(b.cat, &m, c.Meta.Layout, "remote "+q.Remote)); err != nil {

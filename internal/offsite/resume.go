@@ -1,0 +1,48 @@
+package offsite
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/atollstore/atoll/internal/atoll"
+	"github.com/atollstore/atoll/internal/catalog"
+	"github.com/atollstore/atoll/internal/settings"
+)
+
+// keepResumable is how long the job of a failed restore, and so its position, is kept.
+const keepResumable = 30 * 24 * time.Hour
+
+// resumable reports whether a job is a restore that failed after it had made progress.
+func resumable(j catalog.RemoteJob) bool {
+	return j.Kind == catalog.JobRestore && !j.Active() && j.Error != "" && !j.Cancel && j.Position != ""
+}
+
+// ResumeRestore restarts the failed job that restored want's copy into want's medium, with want's
+// remote and rate. It returns ErrNotExist if there is none.
+func ResumeRestore(ctx context.Context, cat *catalog.Catalog, want catalog.RemoteJob) (catalog.RemoteJob, error) {
+	for id, failed := range cat.State().RemoteJobs {
+		if failed.Medium != want.Medium || failed.CopyID != want.CopyID || !failed.Active() && !resumable(failed) {
+			continue
+		}
+		primary := Primary(ctx, cat, want.Medium)
+		return cat.UpdateRemoteJob(ctx, id, func(j *catalog.RemoteJob) error {
+			if resumable(*j) { // Otherwise another caller has just resumed it.
+				j.Remote, j.Name, j.Rate, j.Process = want.Remote, want.Name, want.Rate, primary
+				j.Ended, j.NotBefore, j.Failures = time.Time{}, time.Time{}, 0
+				j.Notes, j.Error, j.ErrorKind, j.Hint = nil, "", "", ""
+			}
+			return nil
+		})
+	}
+	return want, fmt.Errorf("failed restore of %q: %w", want.Name, atoll.ErrNotExist)
+}
+
+// noteIncomplete tells the user what a failed restore has left.
+func (r *Runner) noteIncomplete(ctx context.Context, j *job) error {
+	rec, err := r.liveMedium(ctx, j)
+	if err == nil && settings.Incomplete.Of(rec) != "" {
+		j.note("%s stays incomplete: restore the same copy (version %d) again to resume, or remove the medium", rec.Name, j.Version)
+	}
+	return err
+}
