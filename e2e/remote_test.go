@@ -329,7 +329,7 @@ func remoteDamage(s *server, dir string) {
 		t.Fatal(err)
 	}
 	s.refuses(8, "restore broken from plain", "remote", "restore", "plain", "disk", "--as", "broken")
-	s.mentions("incomplete", "info", "broken")
+	s.mentions("incomplete", "ls")
 	s.atoll("rm", "broken")
 	s.refuses(8, "damaged: disk@", "remote", "verify", "plain")
 	if state := s.copyState("plain", "disk"); state.Version != 0 {

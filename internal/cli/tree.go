@@ -123,6 +123,9 @@ func (a *App) printTree(path string, recursive bool, all []*atollv1.Entry) {
 		if e.InUse {
 			use = "open"
 		}
+		if e.Incomplete {
+			use = "incomplete"
+		}
 		owner := e.Owner
 		if owner == "" {
 			owner = "-"

@@ -93,10 +93,10 @@ func (r *Runner) explain(j *job, result remote.CopyResult) {
 		j.note("copied in full: no version is left both here and in the store to compare with")
 	}
 	if result.Resumed > 0 {
-		j.note("resumed after %s", atoll.FormatSize(result.Resumed))
+		j.note("resumed after %s", atoll.HumanSize(result.Resumed))
 	}
 	if result.Repaired > 0 {
-		j.note("sent %s again that the store had lost or archived", atoll.FormatSize(result.Repaired))
+		j.note("sent %s again that the store had lost or archived", atoll.HumanSize(result.Repaired))
 	}
 }
 

@@ -75,7 +75,7 @@ func (r *Runner) fill(ctx context.Context, store *Store, j *job, rec catalog.Med
 		return err
 	}
 	if resumed > 0 {
-		j.note("resumed after %s", atoll.FormatSize(resumed))
+		j.note("resumed after %s", atoll.HumanSize(resumed))
 	}
 	memo := fmt.Sprintf("%s of %s from remote %s", c.Label(), c.Time.UTC().Format(time.RFC3339), j.Remote)
 	_, err = pages.Commit(ctx, volume.BackupOptions{Name: c.Meta.VersionName, Memo: memo})

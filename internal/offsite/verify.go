@@ -100,6 +100,6 @@ func prune(ctx context.Context, store *Store, j *job) error {
 		return err
 	}
 	j.Bytes = result.Freed
-	j.note("%s remain in the store", atoll.FormatSize(result.Kept))
+	j.note("%s remain in the store", atoll.HumanSize(result.Kept))
 	return pruneVersions(ctx, store, j)
 }

@@ -37,7 +37,7 @@ func pruneVersions(ctx context.Context, store *Store, j *job) error {
 		return err
 	}
 	if purged.Locked > 0 {
-		j.note("Object Lock keeps %s of deleted objects until their locks end", atoll.FormatSize(purged.Locked))
+		j.note("Object Lock keeps %s of deleted objects until their locks end", atoll.HumanSize(purged.Locked))
 	}
 	const advice = `a lifecycle rule or "atoll remote prune --purge-after AGE" frees those that are not locked`
 	kept, err := remote.NoncurrentBytes(ctx, store.bucket)
@@ -45,7 +45,7 @@ func pruneVersions(ctx context.Context, store *Store, j *job) error {
 		j.note("the bucket's versioning keeps deleted objects; %s", advice)
 		j.note("their size is not known: %v", err)
 	} else if kept > purged.Locked {
-		j.note("the bucket's versioning keeps %s of deleted objects; %s", atoll.FormatSize(kept-purged.Locked), advice)
+		j.note("the bucket's versioning keeps %s of deleted objects; %s", atoll.HumanSize(kept-purged.Locked), advice)
 	}
 	return ctx.Err()
 }

@@ -8207,7 +8207,8 @@ type Entry struct {
 	Created    *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created,proto3" json:"created,omitempty"`
 	InUse      bool                   `protobuf:"varint,8,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // open by a client
 	Properties map[string]string      `protobuf:"bytes,9,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Number     uint64                 `protobuf:"varint,10,opt,name=number,proto3" json:"number,omitempty"` // small decimal id, as Curve's clients want one
+	Number     uint64                 `protobuf:"varint,10,opt,name=number,proto3" json:"number,omitempty"`          // small decimal id, as Curve's clients want one
+	Incomplete bool                   `protobuf:"varint,200,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // its restore has not finished
 	// Of a medium in a listing with usage, as in Volume.
 	MappedBytes   *int64 `protobuf:"varint,40,opt,name=mapped_bytes,json=mappedBytes,proto3,oneof" json:"mapped_bytes,omitempty"`
 	Versions      *int32 `protobuf:"varint,41,opt,name=versions,proto3,oneof" json:"versions,omitempty"`
@@ -8314,6 +8315,13 @@ func (x *Entry) GetNumber() uint64 {
 		return x.Number
 	}
 	return 0
+}
+
+func (x *Entry) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
 }
 
 func (x *Entry) GetMappedBytes() int64 {
@@ -16205,7 +16213,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x11KeepImportRequest\x12\x1b\n" +
 	"\timport_id\x18\x01 \x01(\tR\bimportId\x12\x16\n" +
 	"\x06medium\x18\x02 \x01(\tR\x06medium\"\x14\n" +
-	"\x12KeepImportResponse\"\xf5\x03\n" +
+	"\x12KeepImportResponse\"\x96\x04\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1b\n" +
@@ -16220,7 +16228,10 @@ const file_atoll_proto_rawDesc = "" +
 	"properties\x18\t \x03(\v2\x1f.atoll.v1.Entry.PropertiesEntryR\n" +
 	"properties\x12\x16\n" +
 	"\x06number\x18\n" +
-	" \x01(\x04R\x06number\x12&\n" +
+	" \x01(\x04R\x06number\x12\x1f\n" +
+	"\n" +
+	"incomplete\x18\xc8\x01 \x01(\bR\n" +
+	"incomplete\x12&\n" +
 	"\fmapped_bytes\x18( \x01(\x03H\x00R\vmappedBytes\x88\x01\x01\x12\x1f\n" +
 	"\bversions\x18) \x01(\x05H\x01R\bversions\x88\x01\x01\x12\x16\n" +
 	"\x06server\x18* \x01(\tR\x06server\x1a=\n" +
