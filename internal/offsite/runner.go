@@ -19,6 +19,7 @@ import (
 	"github.com/atollstore/atoll/internal/mediaset"
 	"github.com/atollstore/atoll/internal/qos"
 	"github.com/atollstore/atoll/internal/remote"
+	"github.com/atollstore/atoll/internal/remote/objstore"
 )
 
 const (
@@ -342,7 +343,7 @@ func retryable(j catalog.RemoteJob, err error) bool {
 		return false
 	}
 	transient := []error{atoll.ErrUnreachable, atoll.ErrUnavailable, atoll.ErrTimeout, atoll.ErrBusy, atoll.ErrConflict,
-		atoll.ErrFenced, atoll.ErrClosed, context.DeadlineExceeded}
+		atoll.ErrFenced, atoll.ErrClosed, context.DeadlineExceeded, objstore.ErrExpired}
 	passing := slices.ContainsFunc(transient, func(kind error) bool { return errors.Is(err, kind) })
 	if j.Scheduled {
 		return passing || j.Failures < maxFailures
@@ -357,7 +358,7 @@ func (r *Runner) finish(ctx context.Context, j *job, failure error) error {
 		return err
 	}
 	if rec.Failures++; rec.Cancel && failure != nil {
-		failure = context.Canceled
+		failure, j.Cancel = context.Canceled, true
 	}
 	if !rec.Active() || rec.Process != j.Process {
 		return errTaken
@@ -394,8 +395,10 @@ func (r *Runner) cleanUp(ctx context.Context, j *job, failure error, retry bool)
 	switch {
 	case j.Kind == catalog.JobCopy:
 		err = r.recordFailure(ctx, j, failure, retry)
-	case j.Kind == catalog.JobRestore && !retry:
+	case j.Kind == catalog.JobRestore && j.Cancel:
 		err = r.removeIncomplete(ctx, j)
+	case j.Kind == catalog.JobRestore && !retry:
+		err = r.noteIncomplete(ctx, j)
 	}
 	if err != nil && !errors.Is(err, atoll.ErrNotExist) {
 		r.opts.Log.Warn("cleanup after a failed job of a remote failed", "task", j.ID, "err", err)

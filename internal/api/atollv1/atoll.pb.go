@@ -8215,7 +8215,8 @@ type Entry struct {
 	Created    *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created,proto3" json:"created,omitempty"`
 	InUse      bool                   `protobuf:"varint,8,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"` // open by a client
 	Properties map[string]string      `protobuf:"bytes,9,rep,name=properties,proto3" json:"properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Number     uint64                 `protobuf:"varint,10,opt,name=number,proto3" json:"number,omitempty"` // small decimal id, as Curve's clients want one
+	Number     uint64                 `protobuf:"varint,10,opt,name=number,proto3" json:"number,omitempty"`          // small decimal id, as Curve's clients want one
+	Incomplete bool                   `protobuf:"varint,200,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // its restore has not finished
 	// Of a medium in a listing with usage, as in Volume.
 	MappedBytes   *int64 `protobuf:"varint,40,opt,name=mapped_bytes,json=mappedBytes,proto3,oneof" json:"mapped_bytes,omitempty"`
 	Versions      *int32 `protobuf:"varint,41,opt,name=versions,proto3,oneof" json:"versions,omitempty"`
@@ -8322,6 +8323,13 @@ func (x *Entry) GetNumber() uint64 {
 		return x.Number
 	}
 	return 0
+}
+
+func (x *Entry) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
 }
 
 func (x *Entry) GetMappedBytes() int64 {
@@ -10503,6 +10511,11 @@ type Remote struct {
 	Rate            int64                  `protobuf:"varint,9,opt,name=rate,proto3" json:"rate,omitempty"`                          // bytes a second for each server; 0: no limit
 	ReadOnly        bool                   `protobuf:"varint,10,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"` // only list, verify and restore
 	Created         *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=created,proto3" json:"created,omitempty"`
+	Profile         string                 `protobuf:"bytes,200,opt,name=profile,proto3" json:"profile,omitempty"`                             // a section of the credentials file
+	Proxy           string                 `protobuf:"bytes,201,opt,name=proxy,proto3" json:"proxy,omitempty"`                                 // the URL of an HTTP proxy
+	VirtualHost     bool                   `protobuf:"varint,202,opt,name=virtual_host,json=virtualHost,proto3" json:"virtual_host,omitempty"` // send requests to BUCKET.HOST
+	Store           string                 `protobuf:"bytes,203,opt,name=store,proto3" json:"store,omitempty"`                                 // only from AddRemote: "found" or "created"
+	Versioned       bool                   `protobuf:"varint,204,opt,name=versioned,proto3" json:"versioned,omitempty"`                        // only from AddRemote: the bucket keeps deleted objects
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -10612,6 +10625,41 @@ func (x *Remote) GetCreated() *timestamppb.Timestamp {
 		return x.Created
 	}
 	return nil
+}
+
+func (x *Remote) GetProfile() string {
+	if x != nil {
+		return x.Profile
+	}
+	return ""
+}
+
+func (x *Remote) GetProxy() string {
+	if x != nil {
+		return x.Proxy
+	}
+	return ""
+}
+
+func (x *Remote) GetVirtualHost() bool {
+	if x != nil {
+		return x.VirtualHost
+	}
+	return false
+}
+
+func (x *Remote) GetStore() string {
+	if x != nil {
+		return x.Store
+	}
+	return ""
+}
+
+func (x *Remote) GetVersioned() bool {
+	if x != nil {
+		return x.Versioned
+	}
+	return false
 }
 
 // CopyState says how current a medium's copy at a remote is.
@@ -11262,6 +11310,7 @@ func (x *RestoredCluster) GetOmitted() int32 {
 type AddRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        *Remote                `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
+	Existing      bool                   `protobuf:"varint,200,opt,name=existing,proto3" json:"existing,omitempty"` // fail if there is no store at the address
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -11301,6 +11350,13 @@ func (x *AddRemoteRequest) GetRemote() *Remote {
 		return x.Remote
 	}
 	return nil
+}
+
+func (x *AddRemoteRequest) GetExisting() bool {
+	if x != nil {
+		return x.Existing
+	}
+	return false
 }
 
 type CheckRemoteRequest struct {
@@ -12572,8 +12628,9 @@ func (x *RestoreFromRemoteRequest) GetMediaOnly() bool {
 type PruneRemoteRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Remote        string                 `protobuf:"bytes,1,opt,name=remote,proto3" json:"remote,omitempty"`
-	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                // NAME for all its copies, NAME@VERSION or an id
-	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only list them, in notes
+	Copies        []string               `protobuf:"bytes,2,rep,name=copies,proto3" json:"copies,omitempty"`                             // NAME for all its copies, NAME@VERSION or an id
+	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`              // only list them, in notes
+	PurgeAfter    *durationpb.Duration   `protobuf:"bytes,200,opt,name=purge_after,json=purgeAfter,proto3" json:"purge_after,omitempty"` // permanently remove from a versioned bucket what has been deleted for so long
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12627,6 +12684,13 @@ func (x *PruneRemoteRequest) GetDryRun() bool {
 		return x.DryRun
 	}
 	return false
+}
+
+func (x *PruneRemoteRequest) GetPurgeAfter() *durationpb.Duration {
+	if x != nil {
+		return x.PurgeAfter
+	}
+	return nil
 }
 
 type MountRequest struct {
@@ -16801,7 +16865,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x11KeepImportRequest\x12\x1b\n" +
 	"\timport_id\x18\x01 \x01(\tR\bimportId\x12\x16\n" +
 	"\x06medium\x18\x02 \x01(\tR\x06medium\"\x14\n" +
-	"\x12KeepImportResponse\"\xf5\x03\n" +
+	"\x12KeepImportResponse\"\x96\x04\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x1b\n" +
@@ -16816,7 +16880,10 @@ const file_atoll_proto_rawDesc = "" +
 	"properties\x18\t \x03(\v2\x1f.atoll.v1.Entry.PropertiesEntryR\n" +
 	"properties\x12\x16\n" +
 	"\x06number\x18\n" +
-	" \x01(\x04R\x06number\x12&\n" +
+	" \x01(\x04R\x06number\x12\x1f\n" +
+	"\n" +
+	"incomplete\x18\xc8\x01 \x01(\bR\n" +
+	"incomplete\x12&\n" +
 	"\fmapped_bytes\x18( \x01(\x03H\x00R\vmappedBytes\x88\x01\x01\x12\x1f\n" +
 	"\bversions\x18) \x01(\x05H\x01R\bversions\x88\x01\x01\x12\x16\n" +
 	"\x06server\x18* \x01(\tR\x06server\x1a=\n" +
@@ -16986,7 +17053,7 @@ const file_atoll_proto_rawDesc = "" +
 	"\x0eGetTaskRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"#\n" +
 	"\x11CancelTaskRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xca\x02\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xd6\x03\n" +
 	"\x06Remote\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -16999,7 +17066,12 @@ const file_atoll_proto_rawDesc = "" +
 	"\x04rate\x18\t \x01(\x03R\x04rate\x12\x1b\n" +
 	"\tread_only\x18\n" +
 	" \x01(\bR\breadOnly\x124\n" +
-	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\"\x93\x03\n" +
+	"\acreated\x18\v \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x12\x19\n" +
+	"\aprofile\x18\xc8\x01 \x01(\tR\aprofile\x12\x15\n" +
+	"\x05proxy\x18\xc9\x01 \x01(\tR\x05proxy\x12\"\n" +
+	"\fvirtual_host\x18\xca\x01 \x01(\bR\vvirtualHost\x12\x15\n" +
+	"\x05store\x18\xcb\x01 \x01(\tR\x05store\x12\x1d\n" +
+	"\tversioned\x18\xcc\x01 \x01(\bR\tversioned\"\x93\x03\n" +
 	"\tCopyState\x12\x16\n" +
 	"\x06medium\x18\x01 \x01(\tR\x06medium\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -17064,9 +17136,10 @@ const file_atoll_proto_rawDesc = "" +
 	"\x05users\x18\x03 \x03(\tR\x05users\x12 \n" +
 	"\vdirectories\x18\x04 \x01(\x05R\vdirectories\x12\x14\n" +
 	"\x05rules\x18\x05 \x03(\tR\x05rules\x12\x18\n" +
-	"\aomitted\x18\x06 \x01(\x05R\aomitted\"<\n" +
+	"\aomitted\x18\x06 \x01(\x05R\aomitted\"Y\n" +
 	"\x10AddRemoteRequest\x12(\n" +
-	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\"T\n" +
+	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\x12\x1b\n" +
+	"\bexisting\x18\xc8\x01 \x01(\bR\bexisting\"T\n" +
 	"\x12CheckRemoteRequest\x12(\n" +
 	"\x06remote\x18\x01 \x01(\v2\x10.atoll.v1.RemoteR\x06remote\x12\x14\n" +
 	"\x05probe\x18\x02 \x01(\tR\x05probe\"\x15\n" +
@@ -17152,11 +17225,13 @@ const file_atoll_proto_rawDesc = "" +
 	"\acluster\x18\b \x01(\tR\acluster\x12\x1b\n" +
 	"\bversions\x18\xf0\x01 \x01(\bR\bversions\x12\x1e\n" +
 	"\n" +
-	"media_only\x18\xf1\x01 \x01(\bR\tmediaOnly\"]\n" +
+	"media_only\x18\xf1\x01 \x01(\bR\tmediaOnly\"\x9a\x01\n" +
 	"\x12PruneRemoteRequest\x12\x16\n" +
 	"\x06remote\x18\x01 \x01(\tR\x06remote\x12\x16\n" +
 	"\x06copies\x18\x02 \x03(\tR\x06copies\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x95\x01\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12;\n" +
+	"\vpurge_after\x18\xc8\x01 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"purgeAfter\"\x95\x01\n" +
 	"\fMountRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x10\n" +
@@ -17979,293 +18054,294 @@ var file_atoll_proto_depIdxs = []int32{
 	181, // 115: atoll.v1.ListRemoteRulesResponse.unprotected:type_name -> atoll.v1.UnprotectedMedia
 	166, // 116: atoll.v1.ListCopiesResponse.copies:type_name -> atoll.v1.Copy
 	256, // 117: atoll.v1.RestoreFromRemoteRequest.at:type_name -> google.protobuf.Timestamp
-	195, // 118: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
-	257, // 119: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
-	256, // 120: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
-	256, // 121: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
-	257, // 122: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
-	202, // 123: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
-	256, // 124: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
-	203, // 125: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
-	203, // 126: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
-	203, // 127: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
-	203, // 128: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
-	203, // 129: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
-	256, // 130: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
-	12,  // 131: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
-	210, // 132: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
-	213, // 133: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
-	256, // 134: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
-	257, // 135: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
-	256, // 136: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
-	257, // 137: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	214, // 138: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
-	257, // 139: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
-	214, // 140: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
-	257, // 141: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
-	228, // 142: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
-	229, // 143: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
-	255, // 144: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
-	257, // 145: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
-	256, // 146: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
-	229, // 147: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
-	116, // 148: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
-	236, // 149: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
-	256, // 150: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
-	239, // 151: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
-	256, // 152: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
-	239, // 153: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
-	242, // 154: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
-	256, // 155: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
-	242, // 156: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
-	257, // 157: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
-	10,  // 158: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
-	17,  // 159: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
-	21,  // 160: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
-	22,  // 161: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
-	23,  // 162: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
-	28,  // 163: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
-	31,  // 164: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
-	33,  // 165: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
-	26,  // 166: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
-	35,  // 167: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
-	38,  // 168: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
-	39,  // 169: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
-	40,  // 170: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
-	42,  // 171: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
-	44,  // 172: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
-	46,  // 173: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
-	53,  // 174: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
-	49,  // 175: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
-	50,  // 176: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
-	54,  // 177: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
-	57,  // 178: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
-	59,  // 179: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
-	62,  // 180: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
-	63,  // 181: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
-	80,  // 182: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
-	84,  // 183: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
-	88,  // 184: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
-	85,  // 185: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
-	89,  // 186: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
-	90,  // 187: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
-	92,  // 188: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
-	81,  // 189: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
-	82,  // 190: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
-	83,  // 191: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
-	70,  // 192: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
-	72,  // 193: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
-	74,  // 194: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
-	76,  // 195: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
-	78,  // 196: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
-	95,  // 197: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
-	97,  // 198: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
-	99,  // 199: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
-	100, // 200: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
-	102, // 201: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
-	103, // 202: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
-	105, // 203: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
-	106, // 204: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
-	108, // 205: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
-	109, // 206: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
-	110, // 207: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
-	113, // 208: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
-	117, // 209: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
-	119, // 210: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
-	121, // 211: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
-	122, // 212: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
-	124, // 213: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
-	127, // 214: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
-	128, // 215: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
-	130, // 216: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
-	132, // 217: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
-	133, // 218: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
-	134, // 219: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
-	135, // 220: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
-	140, // 221: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
-	138, // 222: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
-	142, // 223: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
-	143, // 224: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
-	145, // 225: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
-	146, // 226: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
-	149, // 227: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
-	150, // 228: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
-	152, // 229: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
-	156, // 230: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
-	153, // 231: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
-	154, // 232: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
-	159, // 233: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
-	161, // 234: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
-	162, // 235: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
-	170, // 236: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
-	171, // 237: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
-	173, // 238: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
-	175, // 239: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
-	176, // 240: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
-	178, // 241: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
-	179, // 242: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
-	182, // 243: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
-	184, // 244: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
-	185, // 245: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
-	187, // 246: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
-	189, // 247: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
-	191, // 248: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
-	192, // 249: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
-	193, // 250: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
-	194, // 251: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
-	196, // 252: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
-	198, // 253: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
-	215, // 254: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
-	216, // 255: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
-	218, // 256: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
-	219, // 257: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
-	220, // 258: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
-	221, // 259: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
-	222, // 260: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
-	224, // 261: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
-	226, // 262: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
-	230, // 263: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
-	232, // 264: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
-	234, // 265: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
-	200, // 266: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
-	204, // 267: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
-	206, // 268: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
-	208, // 269: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
-	211, // 270: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
-	237, // 271: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
-	240, // 272: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
-	1,   // 273: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
-	4,   // 274: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
-	6,   // 275: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
-	8,   // 276: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
-	243, // 277: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
-	245, // 278: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
-	11,  // 279: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
-	18,  // 280: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
-	19,  // 281: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
-	19,  // 282: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
-	24,  // 283: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
-	29,  // 284: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
-	32,  // 285: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
-	34,  // 286: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
-	27,  // 287: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
-	36,  // 288: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
-	36,  // 289: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
-	36,  // 290: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
-	41,  // 291: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
-	43,  // 292: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
-	45,  // 293: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
-	47,  // 294: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
-	52,  // 295: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
-	47,  // 296: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
-	51,  // 297: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
-	55,  // 298: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
-	58,  // 299: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
-	60,  // 300: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
-	61,  // 301: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
-	64,  // 302: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
-	68,  // 303: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
-	87,  // 304: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
-	68,  // 305: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
-	86,  // 306: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
-	68,  // 307: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
-	91,  // 308: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
-	93,  // 309: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
-	68,  // 310: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
-	68,  // 311: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
-	68,  // 312: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
-	71,  // 313: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
-	73,  // 314: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
-	75,  // 315: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
-	77,  // 316: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
-	79,  // 317: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
-	96,  // 318: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
-	98,  // 319: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
-	96,  // 320: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
-	101, // 321: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
-	94,  // 322: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
-	104, // 323: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
-	94,  // 324: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
-	107, // 325: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
-	68,  // 326: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
-	158, // 327: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
-	111, // 328: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
-	114, // 329: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
-	118, // 330: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
-	120, // 331: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
-	94,  // 332: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
-	123, // 333: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
-	125, // 334: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
-	126, // 335: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
-	129, // 336: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
-	131, // 337: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
-	126, // 338: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
-	126, // 339: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
-	126, // 340: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
-	126, // 341: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
-	136, // 342: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
-	139, // 343: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
-	141, // 344: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
-	144, // 345: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
-	126, // 346: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
-	147, // 347: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
-	148, // 348: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
-	151, // 349: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
-	148, // 350: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
-	157, // 351: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
-	148, // 352: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
-	155, // 353: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
-	160, // 354: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
-	158, // 355: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
-	158, // 356: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
-	163, // 357: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
-	172, // 358: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
-	174, // 359: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
-	163, // 360: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
-	177, // 361: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
-	168, // 362: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
-	164, // 363: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
-	183, // 364: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
-	180, // 365: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
-	186, // 366: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
-	188, // 367: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
-	190, // 368: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
-	168, // 369: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 370: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
-	168, // 371: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
-	195, // 372: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
-	197, // 373: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
-	199, // 374: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
-	214, // 375: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
-	217, // 376: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
-	214, // 377: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
-	214, // 378: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
-	214, // 379: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
-	214, // 380: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
-	223, // 381: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
-	225, // 382: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
-	227, // 383: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
-	231, // 384: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
-	233, // 385: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
-	235, // 386: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
-	201, // 387: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
-	205, // 388: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
-	207, // 389: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
-	209, // 390: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
-	212, // 391: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
-	238, // 392: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
-	241, // 393: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
-	2,   // 394: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
-	5,   // 395: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
-	7,   // 396: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
-	158, // 397: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
-	244, // 398: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
-	246, // 399: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
-	279, // [279:400] is the sub-list for method output_type
-	158, // [158:279] is the sub-list for method input_type
-	158, // [158:158] is the sub-list for extension type_name
-	158, // [158:158] is the sub-list for extension extendee
-	0,   // [0:158] is the sub-list for field type_name
+	257, // 118: atoll.v1.PruneRemoteRequest.purge_after:type_name -> google.protobuf.Duration
+	195, // 119: atoll.v1.ListMountsResponse.mounts:type_name -> atoll.v1.MountInfo
+	257, // 120: atoll.v1.GetHistoryRequest.range:type_name -> google.protobuf.Duration
+	256, // 121: atoll.v1.GetHistoryResponse.from:type_name -> google.protobuf.Timestamp
+	256, // 122: atoll.v1.GetHistoryResponse.to:type_name -> google.protobuf.Timestamp
+	257, // 123: atoll.v1.GetHistoryResponse.step:type_name -> google.protobuf.Duration
+	202, // 124: atoll.v1.GetHistoryResponse.points:type_name -> atoll.v1.HistoryPoint
+	256, // 125: atoll.v1.HistoryPoint.time:type_name -> google.protobuf.Timestamp
+	203, // 126: atoll.v1.HistoryPoint.reads:type_name -> atoll.v1.HistoryOperations
+	203, // 127: atoll.v1.HistoryPoint.writes:type_name -> atoll.v1.HistoryOperations
+	203, // 128: atoll.v1.HistoryPoint.flushes:type_name -> atoll.v1.HistoryOperations
+	203, // 129: atoll.v1.HistoryPoint.files:type_name -> atoll.v1.HistoryOperations
+	203, // 130: atoll.v1.HistoryPoint.commands:type_name -> atoll.v1.HistoryOperations
+	256, // 131: atoll.v1.GetHistorySamplesRequest.from:type_name -> google.protobuf.Timestamp
+	12,  // 132: atoll.v1.GetMediumHealthResponse.problems:type_name -> atoll.v1.Problem
+	210, // 133: atoll.v1.GetMediumHealthResponse.nodes:type_name -> atoll.v1.ReplicaNode
+	213, // 134: atoll.v1.ListClientsResponse.clients:type_name -> atoll.v1.Client
+	256, // 135: atoll.v1.Client.since:type_name -> google.protobuf.Timestamp
+	257, // 136: atoll.v1.Mirror.interval:type_name -> google.protobuf.Duration
+	256, // 137: atoll.v1.Mirror.copied:type_name -> google.protobuf.Timestamp
+	257, // 138: atoll.v1.CreateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	214, // 139: atoll.v1.ListMirrorsResponse.mirrors:type_name -> atoll.v1.Mirror
+	257, // 140: atoll.v1.UpdateMirrorRequest.interval:type_name -> google.protobuf.Duration
+	214, // 141: atoll.v1.ResyncMirrorResponse.mirror:type_name -> atoll.v1.Mirror
+	257, // 142: atoll.v1.ShareMirrorRequest.interval:type_name -> google.protobuf.Duration
+	228, // 143: atoll.v1.ShareMirrorResponse.media:type_name -> atoll.v1.MirrorMedium
+	229, // 144: atoll.v1.MirrorMedium.layout:type_name -> atoll.v1.MirrorLayout
+	255, // 145: atoll.v1.MirrorMedium.properties:type_name -> atoll.v1.MirrorMedium.PropertiesEntry
+	257, // 146: atoll.v1.ExchangeMirrorRequest.interval:type_name -> google.protobuf.Duration
+	256, // 147: atoll.v1.ExchangeMirrorResponse.time:type_name -> google.protobuf.Timestamp
+	229, // 148: atoll.v1.GetMirrorPagesResponse.layout:type_name -> atoll.v1.MirrorLayout
+	116, // 149: atoll.v1.GetMirrorPagesResponse.extents:type_name -> atoll.v1.Extent
+	236, // 150: atoll.v1.StepMirrorResponse.versions:type_name -> atoll.v1.MirrorVersion
+	256, // 151: atoll.v1.MirrorVersion.time:type_name -> google.protobuf.Timestamp
+	239, // 152: atoll.v1.ListKeysResponse.keys:type_name -> atoll.v1.Key
+	256, // 153: atoll.v1.Key.expires:type_name -> google.protobuf.Timestamp
+	239, // 154: atoll.v1.GetKeyResponse.key:type_name -> atoll.v1.Key
+	242, // 155: atoll.v1.GetKeyResponse.elements:type_name -> atoll.v1.KeyElement
+	256, // 156: atoll.v1.KeyElement.expires:type_name -> google.protobuf.Timestamp
+	242, // 157: atoll.v1.KeyElement.fields:type_name -> atoll.v1.KeyElement
+	257, // 158: atoll.v1.InjectRequest.delay:type_name -> google.protobuf.Duration
+	10,  // 159: atoll.v1.ClusterService.GetStatus:input_type -> atoll.v1.GetStatusRequest
+	17,  // 160: atoll.v1.ClusterService.ListNodes:input_type -> atoll.v1.ListNodesRequest
+	21,  // 161: atoll.v1.ClusterService.SetNode:input_type -> atoll.v1.SetNodeRequest
+	22,  // 162: atoll.v1.ClusterService.AddDisk:input_type -> atoll.v1.AddDiskRequest
+	23,  // 163: atoll.v1.ClusterService.GetConfig:input_type -> atoll.v1.GetConfigRequest
+	28,  // 164: atoll.v1.ClusterService.Diagnose:input_type -> atoll.v1.DiagnoseRequest
+	31,  // 165: atoll.v1.ClusterService.CreateToken:input_type -> atoll.v1.CreateTokenRequest
+	33,  // 166: atoll.v1.ClusterService.Join:input_type -> atoll.v1.JoinRequest
+	26,  // 167: atoll.v1.ClusterService.ParseQuantity:input_type -> atoll.v1.ParseQuantityRequest
+	35,  // 168: atoll.v1.MemberService.ListControllers:input_type -> atoll.v1.ListControllersRequest
+	38,  // 169: atoll.v1.MemberService.AddController:input_type -> atoll.v1.AddControllerRequest
+	39,  // 170: atoll.v1.MemberService.RemoveController:input_type -> atoll.v1.RemoveControllerRequest
+	40,  // 171: atoll.v1.MemberService.TakeOffice:input_type -> atoll.v1.TakeOfficeRequest
+	42,  // 172: atoll.v1.MemberService.LeaveOffice:input_type -> atoll.v1.LeaveOfficeRequest
+	44,  // 173: atoll.v1.MemberService.RenewCertificate:input_type -> atoll.v1.RenewCertificateRequest
+	46,  // 174: atoll.v1.MemberService.ListCertificates:input_type -> atoll.v1.ListCertificatesRequest
+	53,  // 175: atoll.v1.MemberService.RevokeCertificate:input_type -> atoll.v1.RevokeCertificateRequest
+	49,  // 176: atoll.v1.MemberService.ReplaceAuthority:input_type -> atoll.v1.ReplaceAuthorityRequest
+	50,  // 177: atoll.v1.MemberService.ShareAuthority:input_type -> atoll.v1.ShareAuthorityRequest
+	54,  // 178: atoll.v1.MemberService.ListTokens:input_type -> atoll.v1.ListTokensRequest
+	57,  // 179: atoll.v1.MemberService.RevokeToken:input_type -> atoll.v1.RevokeTokenRequest
+	59,  // 180: atoll.v1.MemberService.BackupCluster:input_type -> atoll.v1.BackupClusterRequest
+	62,  // 181: atoll.v1.MemberService.ListEvents:input_type -> atoll.v1.ListEventsRequest
+	63,  // 182: atoll.v1.MemberService.GetLoad:input_type -> atoll.v1.GetLoadRequest
+	80,  // 183: atoll.v1.VolumeService.CreateVolume:input_type -> atoll.v1.CreateVolumeRequest
+	84,  // 184: atoll.v1.VolumeService.ListVolumes:input_type -> atoll.v1.ListVolumesRequest
+	88,  // 185: atoll.v1.VolumeService.GetVolume:input_type -> atoll.v1.GetVolumeRequest
+	85,  // 186: atoll.v1.VolumeService.CountMedia:input_type -> atoll.v1.CountMediaRequest
+	89,  // 187: atoll.v1.VolumeService.ResizeVolume:input_type -> atoll.v1.ResizeVolumeRequest
+	90,  // 188: atoll.v1.VolumeService.DeleteVolume:input_type -> atoll.v1.DeleteVolumeRequest
+	92,  // 189: atoll.v1.VolumeService.CheckVolume:input_type -> atoll.v1.CheckVolumeRequest
+	81,  // 190: atoll.v1.VolumeService.SetRedundancy:input_type -> atoll.v1.SetRedundancyRequest
+	82,  // 191: atoll.v1.VolumeService.RecoverVolume:input_type -> atoll.v1.RecoverVolumeRequest
+	83,  // 192: atoll.v1.VolumeService.MoveVolume:input_type -> atoll.v1.MoveVolumeRequest
+	70,  // 193: atoll.v1.VolumeService.AttachVolume:input_type -> atoll.v1.AttachVolumeRequest
+	72,  // 194: atoll.v1.VolumeService.FenceVolume:input_type -> atoll.v1.FenceVolumeRequest
+	74,  // 195: atoll.v1.VolumeService.FreezeVolume:input_type -> atoll.v1.FreezeVolumeRequest
+	76,  // 196: atoll.v1.VolumeService.ThawVolume:input_type -> atoll.v1.ThawVolumeRequest
+	78,  // 197: atoll.v1.VolumeService.WatchFreeze:input_type -> atoll.v1.WatchFreezeRequest
+	95,  // 198: atoll.v1.VersionService.CreateVersion:input_type -> atoll.v1.CreateVersionRequest
+	97,  // 199: atoll.v1.VersionService.HoldGroup:input_type -> atoll.v1.HoldGroupRequest
+	99,  // 200: atoll.v1.VersionService.SettleGroup:input_type -> atoll.v1.SettleGroupRequest
+	100, // 201: atoll.v1.VersionService.ListVersions:input_type -> atoll.v1.ListVersionsRequest
+	102, // 202: atoll.v1.VersionService.UpdateVersion:input_type -> atoll.v1.UpdateVersionRequest
+	103, // 203: atoll.v1.VersionService.DeleteVersion:input_type -> atoll.v1.DeleteVersionRequest
+	105, // 204: atoll.v1.VersionService.ReleaseVersion:input_type -> atoll.v1.ReleaseVersionRequest
+	106, // 205: atoll.v1.VersionService.RestoreVersion:input_type -> atoll.v1.RestoreVersionRequest
+	108, // 206: atoll.v1.VersionService.CloneVersion:input_type -> atoll.v1.CloneVersionRequest
+	109, // 207: atoll.v1.VersionService.Flatten:input_type -> atoll.v1.FlattenRequest
+	110, // 208: atoll.v1.VersionService.ListChildren:input_type -> atoll.v1.ListChildrenRequest
+	113, // 209: atoll.v1.VersionService.Diff:input_type -> atoll.v1.DiffRequest
+	117, // 210: atoll.v1.VersionService.SetSchedule:input_type -> atoll.v1.SetScheduleRequest
+	119, // 211: atoll.v1.VersionService.BeginImport:input_type -> atoll.v1.BeginImportRequest
+	121, // 212: atoll.v1.VersionService.CommitImport:input_type -> atoll.v1.CommitImportRequest
+	122, // 213: atoll.v1.VersionService.AbortImport:input_type -> atoll.v1.AbortImportRequest
+	124, // 214: atoll.v1.VersionService.KeepImport:input_type -> atoll.v1.KeepImportRequest
+	127, // 215: atoll.v1.NamespaceService.MakeDirectory:input_type -> atoll.v1.MakeDirectoryRequest
+	128, // 216: atoll.v1.NamespaceService.RemoveDirectory:input_type -> atoll.v1.RemoveDirectoryRequest
+	130, // 217: atoll.v1.NamespaceService.ListDirectory:input_type -> atoll.v1.ListDirectoryRequest
+	132, // 218: atoll.v1.NamespaceService.GetEntry:input_type -> atoll.v1.GetEntryRequest
+	133, // 219: atoll.v1.NamespaceService.Rename:input_type -> atoll.v1.RenameRequest
+	134, // 220: atoll.v1.NamespaceService.ChangeOwner:input_type -> atoll.v1.ChangeOwnerRequest
+	135, // 221: atoll.v1.NamespaceService.SetProperties:input_type -> atoll.v1.SetPropertiesRequest
+	140, // 222: atoll.v1.NamespaceService.SetLimits:input_type -> atoll.v1.SetLimitsRequest
+	138, // 223: atoll.v1.NamespaceService.SetQuota:input_type -> atoll.v1.SetQuotaRequest
+	142, // 224: atoll.v1.TrashService.MoveToTrash:input_type -> atoll.v1.MoveToTrashRequest
+	143, // 225: atoll.v1.TrashService.ListTrash:input_type -> atoll.v1.ListTrashRequest
+	145, // 226: atoll.v1.TrashService.RestoreTrash:input_type -> atoll.v1.RestoreTrashRequest
+	146, // 227: atoll.v1.TrashService.PurgeTrash:input_type -> atoll.v1.PurgeTrashRequest
+	149, // 228: atoll.v1.UserService.CreateUser:input_type -> atoll.v1.CreateUserRequest
+	150, // 229: atoll.v1.UserService.ListUsers:input_type -> atoll.v1.ListUsersRequest
+	152, // 230: atoll.v1.UserService.UpdateUser:input_type -> atoll.v1.UpdateUserRequest
+	156, // 231: atoll.v1.UserService.DeleteUser:input_type -> atoll.v1.DeleteUserRequest
+	153, // 232: atoll.v1.UserService.Authenticate:input_type -> atoll.v1.AuthenticateRequest
+	154, // 233: atoll.v1.UserService.CertifyUser:input_type -> atoll.v1.CertifyUserRequest
+	159, // 234: atoll.v1.TaskService.ListTasks:input_type -> atoll.v1.ListTasksRequest
+	161, // 235: atoll.v1.TaskService.GetTask:input_type -> atoll.v1.GetTaskRequest
+	162, // 236: atoll.v1.TaskService.CancelTask:input_type -> atoll.v1.CancelTaskRequest
+	170, // 237: atoll.v1.RemoteService.AddRemote:input_type -> atoll.v1.AddRemoteRequest
+	171, // 238: atoll.v1.RemoteService.CheckRemote:input_type -> atoll.v1.CheckRemoteRequest
+	173, // 239: atoll.v1.RemoteService.ListRemotes:input_type -> atoll.v1.ListRemotesRequest
+	175, // 240: atoll.v1.RemoteService.SetRemoteRate:input_type -> atoll.v1.SetRemoteRateRequest
+	176, // 241: atoll.v1.RemoteService.RemoveRemote:input_type -> atoll.v1.RemoveRemoteRequest
+	178, // 242: atoll.v1.RemoteService.CopyToRemote:input_type -> atoll.v1.CopyToRemoteRequest
+	179, // 243: atoll.v1.RemoteService.SetRemoteSchedule:input_type -> atoll.v1.SetRemoteScheduleRequest
+	182, // 244: atoll.v1.RemoteService.SetRemoteRule:input_type -> atoll.v1.SetRemoteRuleRequest
+	184, // 245: atoll.v1.RemoteService.UpdateRemoteRule:input_type -> atoll.v1.UpdateRemoteRuleRequest
+	185, // 246: atoll.v1.RemoteService.RemoveRemoteRule:input_type -> atoll.v1.RemoveRemoteRuleRequest
+	187, // 247: atoll.v1.RemoteService.ListRemoteRules:input_type -> atoll.v1.ListRemoteRulesRequest
+	189, // 248: atoll.v1.RemoteService.ListCopies:input_type -> atoll.v1.ListCopiesRequest
+	191, // 249: atoll.v1.RemoteService.VerifyRemote:input_type -> atoll.v1.VerifyRemoteRequest
+	192, // 250: atoll.v1.RemoteService.RestoreFromRemote:input_type -> atoll.v1.RestoreFromRemoteRequest
+	193, // 251: atoll.v1.RemoteService.PruneRemote:input_type -> atoll.v1.PruneRemoteRequest
+	194, // 252: atoll.v1.MountService.Mount:input_type -> atoll.v1.MountRequest
+	196, // 253: atoll.v1.MountService.Unmount:input_type -> atoll.v1.UnmountRequest
+	198, // 254: atoll.v1.MountService.ListMounts:input_type -> atoll.v1.ListMountsRequest
+	215, // 255: atoll.v1.MirrorService.CreateMirror:input_type -> atoll.v1.CreateMirrorRequest
+	216, // 256: atoll.v1.MirrorService.ListMirrors:input_type -> atoll.v1.ListMirrorsRequest
+	218, // 257: atoll.v1.MirrorService.UpdateMirror:input_type -> atoll.v1.UpdateMirrorRequest
+	219, // 258: atoll.v1.MirrorService.SyncMirror:input_type -> atoll.v1.SyncMirrorRequest
+	220, // 259: atoll.v1.MirrorService.PromoteMirror:input_type -> atoll.v1.PromoteMirrorRequest
+	221, // 260: atoll.v1.MirrorService.DemoteMirror:input_type -> atoll.v1.DemoteMirrorRequest
+	222, // 261: atoll.v1.MirrorService.ResyncMirror:input_type -> atoll.v1.ResyncMirrorRequest
+	224, // 262: atoll.v1.MirrorService.RemoveMirror:input_type -> atoll.v1.RemoveMirrorRequest
+	226, // 263: atoll.v1.MirrorService.ShareMirror:input_type -> atoll.v1.ShareMirrorRequest
+	230, // 264: atoll.v1.MirrorService.ExchangeMirror:input_type -> atoll.v1.ExchangeMirrorRequest
+	232, // 265: atoll.v1.MirrorService.GetMirrorPages:input_type -> atoll.v1.GetMirrorPagesRequest
+	234, // 266: atoll.v1.MirrorService.StepMirror:input_type -> atoll.v1.StepMirrorRequest
+	200, // 267: atoll.v1.InsightService.GetHistory:input_type -> atoll.v1.GetHistoryRequest
+	204, // 268: atoll.v1.InsightService.GetHistorySamples:input_type -> atoll.v1.GetHistorySamplesRequest
+	206, // 269: atoll.v1.InsightService.GetCapacity:input_type -> atoll.v1.GetCapacityRequest
+	208, // 270: atoll.v1.InsightService.GetMediumHealth:input_type -> atoll.v1.GetMediumHealthRequest
+	211, // 271: atoll.v1.InsightService.ListClients:input_type -> atoll.v1.ListClientsRequest
+	237, // 272: atoll.v1.InsightService.ListKeys:input_type -> atoll.v1.ListKeysRequest
+	240, // 273: atoll.v1.InsightService.GetKey:input_type -> atoll.v1.GetKeyRequest
+	1,   // 274: atoll.v1.EncryptionService.GetEncryption:input_type -> atoll.v1.GetEncryptionRequest
+	4,   // 275: atoll.v1.EncryptionService.RotateKey:input_type -> atoll.v1.RotateKeyRequest
+	6,   // 276: atoll.v1.EncryptionService.ReloadKeys:input_type -> atoll.v1.ReloadKeysRequest
+	8,   // 277: atoll.v1.EncryptionService.EncryptVolume:input_type -> atoll.v1.EncryptVolumeRequest
+	243, // 278: atoll.v1.DemoService.Inject:input_type -> atoll.v1.InjectRequest
+	245, // 279: atoll.v1.DemoService.AddNode:input_type -> atoll.v1.AddNodeRequest
+	11,  // 280: atoll.v1.ClusterService.GetStatus:output_type -> atoll.v1.GetStatusResponse
+	18,  // 281: atoll.v1.ClusterService.ListNodes:output_type -> atoll.v1.ListNodesResponse
+	19,  // 282: atoll.v1.ClusterService.SetNode:output_type -> atoll.v1.Node
+	19,  // 283: atoll.v1.ClusterService.AddDisk:output_type -> atoll.v1.Node
+	24,  // 284: atoll.v1.ClusterService.GetConfig:output_type -> atoll.v1.GetConfigResponse
+	29,  // 285: atoll.v1.ClusterService.Diagnose:output_type -> atoll.v1.DiagnoseResponse
+	32,  // 286: atoll.v1.ClusterService.CreateToken:output_type -> atoll.v1.CreateTokenResponse
+	34,  // 287: atoll.v1.ClusterService.Join:output_type -> atoll.v1.JoinResponse
+	27,  // 288: atoll.v1.ClusterService.ParseQuantity:output_type -> atoll.v1.ParseQuantityResponse
+	36,  // 289: atoll.v1.MemberService.ListControllers:output_type -> atoll.v1.ListControllersResponse
+	36,  // 290: atoll.v1.MemberService.AddController:output_type -> atoll.v1.ListControllersResponse
+	36,  // 291: atoll.v1.MemberService.RemoveController:output_type -> atoll.v1.ListControllersResponse
+	41,  // 292: atoll.v1.MemberService.TakeOffice:output_type -> atoll.v1.TakeOfficeResponse
+	43,  // 293: atoll.v1.MemberService.LeaveOffice:output_type -> atoll.v1.LeaveOfficeResponse
+	45,  // 294: atoll.v1.MemberService.RenewCertificate:output_type -> atoll.v1.RenewCertificateResponse
+	47,  // 295: atoll.v1.MemberService.ListCertificates:output_type -> atoll.v1.ListCertificatesResponse
+	52,  // 296: atoll.v1.MemberService.RevokeCertificate:output_type -> atoll.v1.Certificate
+	47,  // 297: atoll.v1.MemberService.ReplaceAuthority:output_type -> atoll.v1.ListCertificatesResponse
+	51,  // 298: atoll.v1.MemberService.ShareAuthority:output_type -> atoll.v1.ShareAuthorityResponse
+	55,  // 299: atoll.v1.MemberService.ListTokens:output_type -> atoll.v1.ListTokensResponse
+	58,  // 300: atoll.v1.MemberService.RevokeToken:output_type -> atoll.v1.RevokeTokenResponse
+	60,  // 301: atoll.v1.MemberService.BackupCluster:output_type -> atoll.v1.BackupClusterResponse
+	61,  // 302: atoll.v1.MemberService.ListEvents:output_type -> atoll.v1.Event
+	64,  // 303: atoll.v1.MemberService.GetLoad:output_type -> atoll.v1.GetLoadResponse
+	68,  // 304: atoll.v1.VolumeService.CreateVolume:output_type -> atoll.v1.Volume
+	87,  // 305: atoll.v1.VolumeService.ListVolumes:output_type -> atoll.v1.ListVolumesResponse
+	68,  // 306: atoll.v1.VolumeService.GetVolume:output_type -> atoll.v1.Volume
+	86,  // 307: atoll.v1.VolumeService.CountMedia:output_type -> atoll.v1.CountMediaResponse
+	68,  // 308: atoll.v1.VolumeService.ResizeVolume:output_type -> atoll.v1.Volume
+	91,  // 309: atoll.v1.VolumeService.DeleteVolume:output_type -> atoll.v1.DeleteVolumeResponse
+	93,  // 310: atoll.v1.VolumeService.CheckVolume:output_type -> atoll.v1.CheckVolumeResponse
+	68,  // 311: atoll.v1.VolumeService.SetRedundancy:output_type -> atoll.v1.Volume
+	68,  // 312: atoll.v1.VolumeService.RecoverVolume:output_type -> atoll.v1.Volume
+	68,  // 313: atoll.v1.VolumeService.MoveVolume:output_type -> atoll.v1.Volume
+	71,  // 314: atoll.v1.VolumeService.AttachVolume:output_type -> atoll.v1.AttachVolumeResponse
+	73,  // 315: atoll.v1.VolumeService.FenceVolume:output_type -> atoll.v1.FenceVolumeResponse
+	75,  // 316: atoll.v1.VolumeService.FreezeVolume:output_type -> atoll.v1.FreezeVolumeResponse
+	77,  // 317: atoll.v1.VolumeService.ThawVolume:output_type -> atoll.v1.ThawVolumeResponse
+	79,  // 318: atoll.v1.VolumeService.WatchFreeze:output_type -> atoll.v1.WatchFreezeResponse
+	96,  // 319: atoll.v1.VersionService.CreateVersion:output_type -> atoll.v1.CreateVersionResponse
+	98,  // 320: atoll.v1.VersionService.HoldGroup:output_type -> atoll.v1.HoldGroupResponse
+	96,  // 321: atoll.v1.VersionService.SettleGroup:output_type -> atoll.v1.CreateVersionResponse
+	101, // 322: atoll.v1.VersionService.ListVersions:output_type -> atoll.v1.ListVersionsResponse
+	94,  // 323: atoll.v1.VersionService.UpdateVersion:output_type -> atoll.v1.Version
+	104, // 324: atoll.v1.VersionService.DeleteVersion:output_type -> atoll.v1.DeleteVersionResponse
+	94,  // 325: atoll.v1.VersionService.ReleaseVersion:output_type -> atoll.v1.Version
+	107, // 326: atoll.v1.VersionService.RestoreVersion:output_type -> atoll.v1.RestoreVersionResponse
+	68,  // 327: atoll.v1.VersionService.CloneVersion:output_type -> atoll.v1.Volume
+	158, // 328: atoll.v1.VersionService.Flatten:output_type -> atoll.v1.Task
+	111, // 329: atoll.v1.VersionService.ListChildren:output_type -> atoll.v1.ListChildrenResponse
+	114, // 330: atoll.v1.VersionService.Diff:output_type -> atoll.v1.DiffResponse
+	118, // 331: atoll.v1.VersionService.SetSchedule:output_type -> atoll.v1.SetScheduleResponse
+	120, // 332: atoll.v1.VersionService.BeginImport:output_type -> atoll.v1.BeginImportResponse
+	94,  // 333: atoll.v1.VersionService.CommitImport:output_type -> atoll.v1.Version
+	123, // 334: atoll.v1.VersionService.AbortImport:output_type -> atoll.v1.AbortImportResponse
+	125, // 335: atoll.v1.VersionService.KeepImport:output_type -> atoll.v1.KeepImportResponse
+	126, // 336: atoll.v1.NamespaceService.MakeDirectory:output_type -> atoll.v1.Entry
+	129, // 337: atoll.v1.NamespaceService.RemoveDirectory:output_type -> atoll.v1.RemoveDirectoryResponse
+	131, // 338: atoll.v1.NamespaceService.ListDirectory:output_type -> atoll.v1.ListDirectoryResponse
+	126, // 339: atoll.v1.NamespaceService.GetEntry:output_type -> atoll.v1.Entry
+	126, // 340: atoll.v1.NamespaceService.Rename:output_type -> atoll.v1.Entry
+	126, // 341: atoll.v1.NamespaceService.ChangeOwner:output_type -> atoll.v1.Entry
+	126, // 342: atoll.v1.NamespaceService.SetProperties:output_type -> atoll.v1.Entry
+	136, // 343: atoll.v1.NamespaceService.SetLimits:output_type -> atoll.v1.Limits
+	139, // 344: atoll.v1.NamespaceService.SetQuota:output_type -> atoll.v1.Quota
+	141, // 345: atoll.v1.TrashService.MoveToTrash:output_type -> atoll.v1.TrashEntry
+	144, // 346: atoll.v1.TrashService.ListTrash:output_type -> atoll.v1.ListTrashResponse
+	126, // 347: atoll.v1.TrashService.RestoreTrash:output_type -> atoll.v1.Entry
+	147, // 348: atoll.v1.TrashService.PurgeTrash:output_type -> atoll.v1.PurgeTrashResponse
+	148, // 349: atoll.v1.UserService.CreateUser:output_type -> atoll.v1.User
+	151, // 350: atoll.v1.UserService.ListUsers:output_type -> atoll.v1.ListUsersResponse
+	148, // 351: atoll.v1.UserService.UpdateUser:output_type -> atoll.v1.User
+	157, // 352: atoll.v1.UserService.DeleteUser:output_type -> atoll.v1.DeleteUserResponse
+	148, // 353: atoll.v1.UserService.Authenticate:output_type -> atoll.v1.User
+	155, // 354: atoll.v1.UserService.CertifyUser:output_type -> atoll.v1.CertifyUserResponse
+	160, // 355: atoll.v1.TaskService.ListTasks:output_type -> atoll.v1.ListTasksResponse
+	158, // 356: atoll.v1.TaskService.GetTask:output_type -> atoll.v1.Task
+	158, // 357: atoll.v1.TaskService.CancelTask:output_type -> atoll.v1.Task
+	163, // 358: atoll.v1.RemoteService.AddRemote:output_type -> atoll.v1.Remote
+	172, // 359: atoll.v1.RemoteService.CheckRemote:output_type -> atoll.v1.CheckRemoteResponse
+	174, // 360: atoll.v1.RemoteService.ListRemotes:output_type -> atoll.v1.ListRemotesResponse
+	163, // 361: atoll.v1.RemoteService.SetRemoteRate:output_type -> atoll.v1.Remote
+	177, // 362: atoll.v1.RemoteService.RemoveRemote:output_type -> atoll.v1.RemoveRemoteResponse
+	168, // 363: atoll.v1.RemoteService.CopyToRemote:output_type -> atoll.v1.RemoteTasks
+	164, // 364: atoll.v1.RemoteService.SetRemoteSchedule:output_type -> atoll.v1.CopyState
+	183, // 365: atoll.v1.RemoteService.SetRemoteRule:output_type -> atoll.v1.SetRemoteRuleResponse
+	180, // 366: atoll.v1.RemoteService.UpdateRemoteRule:output_type -> atoll.v1.RemoteRule
+	186, // 367: atoll.v1.RemoteService.RemoveRemoteRule:output_type -> atoll.v1.RemoveRemoteRuleResponse
+	188, // 368: atoll.v1.RemoteService.ListRemoteRules:output_type -> atoll.v1.ListRemoteRulesResponse
+	190, // 369: atoll.v1.RemoteService.ListCopies:output_type -> atoll.v1.ListCopiesResponse
+	168, // 370: atoll.v1.RemoteService.VerifyRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 371: atoll.v1.RemoteService.RestoreFromRemote:output_type -> atoll.v1.RemoteTasks
+	168, // 372: atoll.v1.RemoteService.PruneRemote:output_type -> atoll.v1.RemoteTasks
+	195, // 373: atoll.v1.MountService.Mount:output_type -> atoll.v1.MountInfo
+	197, // 374: atoll.v1.MountService.Unmount:output_type -> atoll.v1.UnmountResponse
+	199, // 375: atoll.v1.MountService.ListMounts:output_type -> atoll.v1.ListMountsResponse
+	214, // 376: atoll.v1.MirrorService.CreateMirror:output_type -> atoll.v1.Mirror
+	217, // 377: atoll.v1.MirrorService.ListMirrors:output_type -> atoll.v1.ListMirrorsResponse
+	214, // 378: atoll.v1.MirrorService.UpdateMirror:output_type -> atoll.v1.Mirror
+	214, // 379: atoll.v1.MirrorService.SyncMirror:output_type -> atoll.v1.Mirror
+	214, // 380: atoll.v1.MirrorService.PromoteMirror:output_type -> atoll.v1.Mirror
+	214, // 381: atoll.v1.MirrorService.DemoteMirror:output_type -> atoll.v1.Mirror
+	223, // 382: atoll.v1.MirrorService.ResyncMirror:output_type -> atoll.v1.ResyncMirrorResponse
+	225, // 383: atoll.v1.MirrorService.RemoveMirror:output_type -> atoll.v1.RemoveMirrorResponse
+	227, // 384: atoll.v1.MirrorService.ShareMirror:output_type -> atoll.v1.ShareMirrorResponse
+	231, // 385: atoll.v1.MirrorService.ExchangeMirror:output_type -> atoll.v1.ExchangeMirrorResponse
+	233, // 386: atoll.v1.MirrorService.GetMirrorPages:output_type -> atoll.v1.GetMirrorPagesResponse
+	235, // 387: atoll.v1.MirrorService.StepMirror:output_type -> atoll.v1.StepMirrorResponse
+	201, // 388: atoll.v1.InsightService.GetHistory:output_type -> atoll.v1.GetHistoryResponse
+	205, // 389: atoll.v1.InsightService.GetHistorySamples:output_type -> atoll.v1.GetHistorySamplesResponse
+	207, // 390: atoll.v1.InsightService.GetCapacity:output_type -> atoll.v1.GetCapacityResponse
+	209, // 391: atoll.v1.InsightService.GetMediumHealth:output_type -> atoll.v1.GetMediumHealthResponse
+	212, // 392: atoll.v1.InsightService.ListClients:output_type -> atoll.v1.ListClientsResponse
+	238, // 393: atoll.v1.InsightService.ListKeys:output_type -> atoll.v1.ListKeysResponse
+	241, // 394: atoll.v1.InsightService.GetKey:output_type -> atoll.v1.GetKeyResponse
+	2,   // 395: atoll.v1.EncryptionService.GetEncryption:output_type -> atoll.v1.GetEncryptionResponse
+	5,   // 396: atoll.v1.EncryptionService.RotateKey:output_type -> atoll.v1.RotateKeyResponse
+	7,   // 397: atoll.v1.EncryptionService.ReloadKeys:output_type -> atoll.v1.ReloadKeysResponse
+	158, // 398: atoll.v1.EncryptionService.EncryptVolume:output_type -> atoll.v1.Task
+	244, // 399: atoll.v1.DemoService.Inject:output_type -> atoll.v1.InjectResponse
+	246, // 400: atoll.v1.DemoService.AddNode:output_type -> atoll.v1.AddNodeResponse
+	280, // [280:401] is the sub-list for method output_type
+	159, // [159:280] is the sub-list for method input_type
+	159, // [159:159] is the sub-list for extension type_name
+	159, // [159:159] is the sub-list for extension extendee
+	0,   // [0:159] is the sub-list for field type_name
 }
 
 func init() { file_atoll_proto_init() }
